@@ -32,7 +32,7 @@ HOT = {
     "makoredis/base": "clock latencies marks sockets",
     "makoredis/data": "access blocks keyspace key_deadlines config deadlines listpack hyperloglog_sparse slots "
     "slot_table murmur json_text encoding tables sampling sizes tally moves stored_ids markers census "
-    "database slot_array deadline_heap deadline_schedule eviction hyperloglog resting/*",
+    "database slot_array deadline_heap deadline_schedule eviction hyperloglog uses resting/*",
     "makoredis/data/effects": "base bodies/hashes bodies/keys bodies/lists bodies/sets bodies/sorted_sets "
     "bodies/streams bodies/strings",
     "makoredis/data/rdb": "lzf listpack reader writer module encode decode payload crc64 decode_stream encode_stream "

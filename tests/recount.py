@@ -35,7 +35,7 @@ def check_counts(space):
             assert database.counts() == (0, 0)
             continue
         fresh = Database(database.id)
-        fresh.touched = database.touched
+        fresh.count_uses(database.uses.rng)
         for key in database.keys():  # noqa: SIM118
             value = database.stored(key)
             check_value(value)

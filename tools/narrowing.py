@@ -30,7 +30,6 @@ Function = ast.FunctionDef | ast.AsyncFunctionDef
 CALLBACK = "<callback>"
 """In the call graph: any function that is used as a value."""
 HARMLESS = {
-    "keyspace.py:theirs.touched": "the call changes another database's",
     "node.py:self.transport": "it becomes None only when the server closes, outside of any turn",
     "outbox.py:self.transport": "likewise",
     "forwarding.py:node.transport": "likewise",

@@ -108,7 +108,7 @@ def load(access: Access, mode: bytes, values: bytes, *keys: bytes) -> Reply:
 def _named_block(values: bytes, keys: list[bytes]) -> blocks.Block:
     """Raises: ClientError."""
     try:
-        block = blocks.decode(values)
+        block = blocks.decode_columns(values)
     except ValueError:
         raise BAD_FORMAT from None
     if len(block.keys) != len(keys) or not _LOADED_TAGS.issuperset(block.tags):

@@ -1,8 +1,8 @@
 """OBJECT: what is known of a value beside its content.
 
 makoredis has one representation per type; ENCODING answers which one Redis 7.2 would have chosen, since clients and
-their tests look at it. IDLETIME is exact for the most and the least recently used keys, and a lower bound for others
-(see `Database.last_use`). FREQ counts while `maxmemory-policy` is one for LFU.
+their tests look at it. IDLETIME and FREQ come from `makoredis.data.uses`; FREQ counts only while
+`maxmemory-policy` is one for LFU.
 """
 
 from makoredis.base.errors import ClientError

@@ -6,6 +6,11 @@ steps here, and none in the layers that move the block.
 
 The columns are a file format (feature level 6): names, one tag for each, bodies, deadlines (0: none). Tags and bodies
 are those of `encoding.encode_packed`.
+
+From feature level 10 on, a stored block may have its resting keys as the pages that they are in (`data.resting`). Three
+more columns follow then: the dictionary of the compressed values, each page's first position, and the pages. So a block
+depends on nothing else, and its checksum covers all that it needs. `load_stored` takes the pages as they are, and for
+all other readers `decode` expands them into the first four columns.
 """
 
 from typing import Any, Final
@@ -18,6 +23,10 @@ from makoredis.data.damage import marker_of
 from makoredis.data.effects import PutValue
 from makoredis.data.encoding import decode_apart, encode_packed
 from makoredis.data.keyspace import Cold, Content, Database
+from makoredis.data.resting import page as pages
+from makoredis.data.resting import records
+from makoredis.data.resting.compression import Compressor
+from makoredis.data.resting.sums import sums_of
 from makoredis.data.sizes import STRING_BYTES, memory_bytes
 from makoredis.data.slot_table import HASH_BITS, HASH_MAX, position_of
 from makoredis.data.slots import slot_of
@@ -31,10 +40,16 @@ SMALL_BYTES = 2048
 
 _STRING: Final = 115
 _TAGS: Final = [bytes([tag]) for tag in range(256)]
+_NO_SUMS: Final = sums_of([])
 _crc32: Final[Any] = crc32
 _put_value: Final[Any] = PutValue
 _pack: Final[Any] = msgspec.msgpack.Encoder().encode
 _unpack: Final[Any] = msgspec.msgpack.Decoder(tuple[list[bytes], bytes, list[bytes], list[int]]).decode
+_unpack_with_pages: Final[Any] = msgspec.msgpack.Decoder(
+    tuple[list[bytes], bytes, list[bytes], list[int], bytes, list[int], list[bytes]]
+).decode
+_WITH_PAGES: Final = b"\x97"
+"""MessagePack begins an array of seven columns with this byte."""
 
 
 class Block:
@@ -65,15 +80,67 @@ class Block:
         return self.select([at for at, key in enumerate(self.keys) if first <= position_of(key) <= last])
 
 
+class Pages:
+    """The resting keys of a block."""
+
+    def __init__(self, dictionary: bytes, starts: list[int], pages: list[bytes]) -> None:
+        self.dictionary = dictionary
+        """Empty if no value is compressed."""
+        self.starts = starts
+        self.pages = pages
+
+
+def decode_columns(encoded: bytes) -> Block:
+    """Reads a block without pages, such as a client sends, but not its values. Raises: ValueError."""
+    return _checked(_unpacked(_unpack, encoded))
+
+
 def decode(encoded: bytes) -> Block:
-    """Reads a block's columns, but not its values. Raises: ValueError."""
+    """Reads a stored block, and expands its pages. Its values are not decoded. Raises: ValueError."""
+    if not encoded.startswith(_WITH_PAGES):
+        return decode_columns(encoded)
+    block, resting = _decode_with_pages(encoded)
+    sums_of(resting.pages)
+    return _with_expanded(block, resting.pages, Compressor(resting.dictionary, only_expands=True))
+
+
+def _decode_with_pages(encoded: bytes) -> tuple[Block, Pages]:
+    columns = _unpacked(_unpack_with_pages, encoded)
+    resting = Pages(columns[4], columns[5], columns[6])
+    if not len(resting.starts) == len(resting.pages) > 0:
+        raise ValueError("the pages of a block do not fit their positions")
+    return _checked(columns), resting
+
+
+def _unpacked(unpack: Any, encoded: bytes) -> Any:
     try:
-        keys, tags, bodies, deadlines = _unpack(encoded)
+        return unpack(encoded)
     except msgspec.DecodeError as error:
         raise ValueError(f"it is not a block: {error}") from None
-    if not len(keys) == len(tags) == len(bodies) == len(deadlines):
+
+
+def _checked(columns: Any) -> Block:
+    block = Block(columns[0], columns[1], columns[2], columns[3])
+    if not len(block.keys) == len(block.tags) == len(block.bodies) == len(block.deadlines):
         raise ValueError("the columns of a block differ in length")
-    return Block(keys, tags, bodies, deadlines)
+    return block
+
+
+def _with_expanded(block: Block, some: list[bytes], compressor: Compressor) -> Block:
+    """Adds the keys of pages to a block. A value that cannot be expanded gets a tag that no decoder has."""
+    tags: list[int] = []
+    for page in some:
+        for record in pages.records_of(page):
+            try:
+                tag, body = encode_packed(records.decode(record, compressor, True))
+            except Exception as error:  # noqa: BLE001 - it costs this key, or is raised again
+                tag, body = marker_of(error).letter, b""
+            tags.append(tag)
+            block.keys.append(pages.name_at(record, 0))
+            block.bodies.append(body)
+            block.deadlines.append(int(pages.deadline_at(record, 0)))
+    block.tags += bytes(tags)
+    return block
 
 
 def small_bytes(key: bytes, value: Content) -> int:
@@ -115,6 +182,11 @@ class Cut:
         self.others: list[bytes] = []
         self.size = 0
         """The memory of the small keys."""
+        self.starts: list[int] = []
+        self.pages: list[bytes] = []
+        self.resting_count = 0
+        """The small keys that were left in pages, and where each page begins."""
+        self.is_compressed = False
 
     def add(self, table: dict[bytes, Content], holds_values: bool) -> None:
         for key, value in table.items():
@@ -126,16 +198,22 @@ class Cut:
                 self.values.append(value)
                 self.size += size
 
+    def count(self) -> int:
+        return len(self.keys) + len(self.others) + self.resting_count
+
     def is_over(self) -> bool:
-        return len(self.keys) + len(self.others) > self.keys_max or self.size > BLOCK_BYTES
+        return self.count() > self.keys_max or self.size > BLOCK_BYTES
 
 
-def cut(database: Database, first: int, last: int, holds_values: bool = True, keys_max: int = 0) -> Cut:
+def cut(
+    database: Database, first: int, last: int, holds_values: bool = True, keys_max: int = 0, keeps_pages: bool = False
+) -> Cut:
     """Returns the keys from position `first` on that fit into one block, at most up to `last`.
 
     Args:
         holds_values: False if no key counts as small.
         keys_max: replaces `BLOCK_KEYS`.
+        keeps_pages: whether resting keys stay in their pages, for `encode_stored`. It needs feature level 10.
     """
     found, position = Cut(last, keys_max or BLOCK_KEYS), first
     while position <= last:
@@ -144,30 +222,40 @@ def cut(database: Database, first: int, last: int, holds_values: bool = True, ke
         if position > last:
             break
         start = number << HASH_BITS
-        table, high = database.table_at(number, position - start, min(last - start, HASH_MAX))
-        end = start + high
-        small_count, other_count, size = len(found.keys), len(found.others), found.size
+        low, high = position - start, min(last - start, HASH_MAX)
+        count, small_count, other_count, size = found.count(), len(found.keys), len(found.others), found.size
+        sums = _NO_SUMS
+        if keeps_pages and holds_values:
+            table, page, high = database.part_at(number, low, high)
+            sums = sums_of([page])
+        if not (keeps_pages and holds_values) or sums.largest_bytes > SMALL_BYTES:
+            (table, high), page, sums = database.table_at(number, low, high), pages.EMPTY, _NO_SUMS
         found.add(table, holds_values)
-        if not found.is_over():
-            position = end + 1
-        elif small_count + other_count > 0:
+        found.resting_count += sums.count
+        found.size += sums.name_bytes + sums.value_bytes
+        if found.is_over():
+            if count == 0:
+                return _part_of(database.table_at(number, low, high)[0], start, holds_values, found.keys_max, high)
             del found.keys[small_count:], found.values[small_count:], found.others[other_count:]
-            found.last, found.size = position - 1, size
+            found.last, found.size, found.resting_count = position - 1, size, found.resting_count - sums.count
             break
-        else:
-            return _part_of(table, start, holds_values, found, end)
+        if sums.count > 0:
+            found.starts.append(position)
+            found.pages.append(page)
+            found.is_compressed |= sums.compressed_count > 0
+        position = start + high + 1
     return found
 
 
-def _part_of(table: dict[bytes, Content], start: int, holds_values: bool, whole: Cut, end: int) -> Cut:
+def _part_of(table: dict[bytes, Content], start: int, holds_values: bool, keys_max: int, high: int) -> Cut:
     """Halves a table of one slot until it fits into a block. Keys with the same hash stay together."""
     hashes: list[int] = sorted({_crc32(key) for key in table})
-    found = whole
-    found.last = end
+    found = Cut(start + high, keys_max)
+    found.add(table, holds_values)
     while found.is_over() and len(hashes) > 1:
         high = hashes[len(hashes) // 2] - 1
         del hashes[len(hashes) // 2 :]
-        found = Cut(start + high, whole.keys_max)
+        found = Cut(start + high, keys_max)
         found.add({key: value for key, value in table.items() if _crc32(key) <= high}, holds_values)
     return found
 
@@ -179,6 +267,30 @@ def capture(database: Database, found: Cut, apart: dict[bytes, None]) -> Block:
         values = [values[at] for at in range(len(keys)) if keys[at] not in apart]
         keys = [key for key in keys if key not in apart]
     return block_of(keys, values, deadlines_of(database, keys))
+
+
+def encode_stored(database: Database, found: Cut, apart: dict[bytes, None]) -> tuple[bytes, int]:
+    """Does the same for a run with pages, and encodes the block. Returns it with its number of keys.
+
+    Pages are stored without their uses, which would be outdated at a start, and without their forms, as columns are.
+    """
+    block, resting, kept = capture(database, found, apart), database.resting, Pages(b"", [], [])
+    count, apart_slots = len(block.keys), {slot_of(key) for key in apart}
+    for at in range(len(found.pages)):
+        start, page = found.starts[at], found.pages[at]
+        page = pages.only(page, 0, HASH_MAX, apart) if start >> HASH_BITS in apart_slots else page
+        if page[0] > 0:
+            kept.starts.append(start)
+            kept.pages.append(pages.without_history(page, records.FORM_BITS))
+            count += page[0]
+    if resting is None or len(kept.pages) == 0:
+        return block.encode(), count
+    kept.dictionary = resting.compressor.dictionary if found.is_compressed else b""
+    if found.size < len(kept.dictionary):  # too few keys to be worth a copy of the dictionary
+        return _with_expanded(block, kept.pages, resting.compressor).encode(), count
+    return _pack(
+        (block.keys, block.tags, block.bodies, block.deadlines, kept.dictionary, kept.starts, kept.pages)
+    ), count
 
 
 def block_of(keys: list[bytes], values: list[Any], deadlines: list[int]) -> Block:
@@ -194,6 +306,21 @@ def block_of(keys: list[bytes], values: list[Any], deadlines: list[int]) -> Bloc
             tags.append(tag)
             bodies.append(body)
     return Block(keys, bytes(tags), bodies, deadlines)
+
+
+def load_stored(database: Database, encoded: bytes, config: DataConfig) -> int:
+    """Does the same as `load` for a stored block. Returns how many keys it could not take in their pages.
+
+    Raises: ValueError.
+    """
+    if encoded.startswith(_WITH_PAGES) and not config.cold_values:
+        block, resting = _decode_with_pages(encoded)
+        if not database.load_pages(resting.starts, resting.pages, resting.dictionary, sums_of(resting.pages)):
+            block = decode(encoded)
+    else:
+        block = decode(encoded)
+    load(database, block, config)
+    return len(block.keys)
 
 
 def load(database: Database, block: Block, config: DataConfig) -> None:

@@ -18,6 +18,10 @@ class Census:
         self.pinned_bytes = 0
         self.droppable_bytes = 0
         self._counts: dict[int, tuple[int, int]] = {}
+        self.since_ms = 0
+        """A key without a known use counts as used then: when the shard was loaded, or began to be led here."""
+        self.led_ms = 0
+        """About the present time while the shard is led here, and otherwise 0."""
         self.due_ms = _NEVER
         self.due_id = -1
         """No database has anything due before `due_ms`, and this one had then; -1: nothing is scheduled."""

@@ -12,7 +12,7 @@ Invariants:
 * A slot may have a `Cold` marker in place of a value. `get` is the way to the value, and `stored` shows either.
 * `counts` is the memory of all keys and values. A value is changed in place only after `edit` or `will_change`.
 * `get` and `edit` wake a key. `peek`, `read`, `stored` and `scan` return a copy of a resting value, which cannot be
-  changed. Keys come to rest only in `rest` and `load`, so a command may hold the values that it has got.
+  changed. Keys come to rest only in `rest` and the loads, so a command may hold the values that it has got.
 
 A slot is a plain dict until it holds `SLOT_KEYS_MAX` keys, which takes 16 million keys or one well-used `{tag}`. Then
 it becomes a `ScanDict`, so that SCAN can return its keys a few at a time.
@@ -34,38 +34,31 @@ from makoredis.data.key_deadlines import KeyDeadlines
 from makoredis.data.key_order import KeyOrder
 from makoredis.data.listing import Listing
 from makoredis.data.markers import Cold, ColdSource, Marked
-from makoredis.data.resting.keys import RestingKeys, may_rest, usage_bytes, use_in, use_of, used_ms_of
+from makoredis.data.resting.keys import RestingKeys, may_rest, usage_bytes
 from makoredis.data.resting.page import NEVER, deadline_at
 from makoredis.data.resting.records import is_copy
+from makoredis.data.resting.sums import Sums
 from makoredis.data.sampling import random_place
 from makoredis.data.sizes import DEADLINE_BYTES, USE_BYTES
 from makoredis.data.slot_array import NO_KEYS, Content, Slot, SlotArray, put_in, value_in
 from makoredis.data.slots import slot_of, tag_start
 from makoredis.data.tables import NO_ENTRIES, shrink
 from makoredis.data.tally import Tally, database_bytes
-from makoredis.data.uses import INITIAL, USE_COUNT_MAX, UseCounts, decayed, long_idle
+from makoredis.data.uses import Uses, field_of
 from makoredis.data.values import Hash, List, Stream, Value
 from makoredis.data.values.scan_dict import ScanDict
 
 SLOT_KEYS_MAX: Final = 1024
-TOUCHED_MAX: Final = 1 << 16
-"""Keys per generation of the record of last uses: some 6 MB."""
-TOUCHED_MIN: Final = 128
-"""Beyond this, and twice the number of keys, the uses of keys that do not exist are forgotten."""
-TOUCHED_SHARE: Final = 4
-"""While keys are evicted by their last use, a generation holds one in so many keys if that is more: the last quarter to
-half of all keys in use are told from the others."""
-TOUCHED_COLD_MIN: Final = 4096
+COUNTED_USES_MAX: Final = 1 << 16
+"""The count has the uses of at most this many keys. The others rest, or have theirs in the compact table."""
 WAKING_READS: Final = 16
 """One in this many reads of resting keys wakes its key. So a hot key soon wakes, and a pass over all keys wakes few."""
 _NO_DEADLINES: Final = Deadlines()
 """The same as `NO_ENTRIES`."""
 _DATABASE_SLOTS: Final = (
-    "_boxed_now", "_census", "_expires", "_is_counted", "_last_key", "_last_value", "_long_idle", "_now_ms", "_resting",
-    "_resting_reads", "_schedule", "_size", "_slots", "_step_ms", "_tag", "_tag_slot", "_touched_before",
-    "_touched_before_since_ms", "_touched_since_ms", "cold", "cold_bytes", "cold_count", "cold_size_max", "dictionary",
-    "disposal", "hash_deadlines", "id", "listing", "marked", "notes_uses", "order", "ranks_uses", "tally", "touched",
-    "touched_max",
+    "_census", "_expires", "_is_counted", "_last_key", "_last_value", "_resting", "_resting_reads", "_schedule",
+    "_size", "_slots", "_tag", "_tag_slot", "cold", "cold_bytes", "cold_count", "cold_size_max", "dictionary",
+    "disposal", "hash_deadlines", "id", "listing", "marked", "notes_uses", "order", "tally", "uses",
 )  # fmt: skip
 
 
@@ -100,22 +93,9 @@ class Database:
         """Those of the markers that stand for damaged values."""
         self._size = 0
         self.tally = Tally()
-        self.touched: dict[bytes, int] = {}
-        """When keys were last used, Unix milliseconds less `_step_ms`; see `last_use`. Not replicated."""
-        self.touched_max = TOUCHED_MIN
-        """Entries of `touched` from which `forget_oldest_uses` is to be called."""
+        self.uses = Uses(self._slots)
         self.notes_uses = True
         """False during a command of a client with NO-TOUCH."""
-        self.ranks_uses = False
-        """Whether keys are evicted by their last use, which is worth more memory."""
-        self._touched_since_ms = self._step_ms = 0
-        self._touched_before: dict[bytes, int] = NO_ENTRIES
-        self._touched_before_since_ms = 0
-        self._long_idle: dict[bytes, int] = NO_ENTRIES
-        """These are the oldest uses of the generations that are gone (`uses.long_idle`)."""
-        self._now_ms = 0
-        self._boxed_now: Any = 0
-        """The same as one object, for all keys that are used in a millisecond."""
         self._last_key: bytes | None = None
         self._last_value: Any = None
         """The latest result of `_awake`. Every change of a slot forgets it."""
@@ -130,12 +110,11 @@ class Database:
         size."""
         self.size, other.size = other.size, self.size
         for name in _DATABASE_SLOTS:
-            if name not in ("id", "notes_uses", "ranks_uses", "_size", "disposal", "_census", "_is_counted"):
+            if name not in ("id", "notes_uses", "_size", "disposal", "_census", "_is_counted"):
                 mine, theirs = getattr(self, name), getattr(other, name)
                 setattr(self, name, theirs)
                 setattr(other, name, mine)
-        if isinstance(other.touched, UseCounts) and not isinstance(self.touched, UseCounts):
-            self.touched = UseCounts(other.touched.rng)
+        self.uses.rng = self.uses.rng or other.uses.rng
         for each in (self, other):
             each._report_use()
             each._report_change()
@@ -189,12 +168,12 @@ class Database:
     def read(self, key: bytes, now_ms: int) -> Value | None:
         """Does the same as `peek`, and notes the use of a key that exists. Now and then that wakes it."""
         resting = self._resting
-        value = self.get(key) if resting is None or isinstance(self.touched, UseCounts) else self._awake(key)
+        value = self.get(key) if resting is None or self.uses.rng is not None else self._awake(key)
         if value is None and resting is not None and len(record := self._record(key)) > 0:
             self._resting_reads += 1
             if self._resting_reads % WAKING_READS != 0:
                 if self.notes_uses:
-                    resting.table.set_use_of_found(use_of(now_ms - self._step_ms, INITIAL))
+                    resting.table.set_use_of_found(field_of(self.uses.at(now_ms)))
                 return resting.copy_of(record)
             value = self.get(key)
         if value is not None:
@@ -252,7 +231,7 @@ class Database:
         pinned, droppable = self.tally.counts(size, self._slots.used_count)
         if size > 0 and self.id > 0:  # the tables of database 0 are part of every server
             pinned += database_bytes(self._slots.used_count)
-        uses = min(size - self.cold_count, TOUCHED_MAX) + (2 * size if isinstance(self.touched, UseCounts) else 0)
+        uses = min(size - self.cold_count, COUNTED_USES_MAX) + (0 if self.uses.rng is None else 2 * size)
         return pinned + DEADLINE_BYTES * self.deadline_count + USE_BYTES * uses, droppable
 
     def _load(self, key: bytes, marker: Cold) -> Value:
@@ -342,6 +321,9 @@ class Database:
         self._put_awake(number, slot, key, value)
         if old is None:
             self._count_new(number, key)
+            census = self._census
+            if census is not None and census.led_ms != 0 and key not in self.uses.recent:  # as by a slot migration
+                self._note_use(key, census.led_ms)
         else:
             self._dispose(key, old)
         return old
@@ -368,14 +350,14 @@ class Database:
     def remove(self, key: bytes) -> tuple[Content, int] | None:
         """Removes a key and its deadline. Returns both (deadline 0 = none), None if there was no such key."""
         resting = self._resting
-        if resting is not None and self._wake_for_change(key):
-            self.forget_use(key)
+        self._wake_for_change(key)
         number = slot_of(key)
         value = self._pop_awake(number, key)
         if value is None:
             return None
         self._report_change()
         self._slots.count_key(number, -1)
+        self.uses.note_removed(key)
         if resting is not None:
             resting.withdraw(key)
         self._size -= 1
@@ -483,46 +465,14 @@ class Database:
                 self.hash_deadlines.put(key, deadline or 0)
         return due
 
-    def forget_oldest_uses(self, now_ms: int) -> None:
-        """Starts a new generation of `touched` if this one is full; the one before the last is forgotten."""
-        touched, now_ms = self.touched, now_ms - self._step_ms
-        self._forget_absent_uses(now_ms)
-        generation_max = max(TOUCHED_MAX, self._size // TOUCHED_SHARE if self.ranks_uses else 0)
-        if self._resting is not None:  # small keys take their uses into their pages before a generation is full
-            generation_max = max(generation_max, TOUCHED_SHARE * TOUCHED_MAX)
-        if self.cold_count:  # the uses decide which values stay in memory, and take some of it
-            generation_max = max(TOUCHED_COLD_MIN, (self._size - self.cold_count) // 2)
-        if len(touched) > generation_max:
-            if not self.cold_count and not isinstance(touched, UseCounts):
-                gone, room = self._touched_before, min(TOUCHED_MAX, self._size // 2)
-                self._long_idle = long_idle(self._long_idle, gone, touched, self._touched_since_ms, room)
-            else:
-                self._long_idle = NO_ENTRIES
-            self._touched_before = touched
-            self.touched = touched.renewed() if isinstance(touched, UseCounts) else {}
-            self._touched_before_since_ms, self._touched_since_ms = self._touched_since_ms, now_ms
-        self.touched_max = min(generation_max, max(TOUCHED_MIN, 2 * self._size, 2 * len(self.touched)))
-
-    def _forget_absent_uses(self, now_ms: int) -> None:
-        """Forgets the uses of deleted and missing keys where they are the majority. A key that is being used now may
-        be about to be written."""
-        for touched in (self.touched, self._touched_before, self._long_idle):
-            if len(touched) > 2 * self._size:
-                for key in [key for key, used_ms in touched.items() if used_ms < now_ms and self.stored(key) is None]:
-                    self.forget_use(key)
-                shrink(touched)
-        touched = self.touched
-        if isinstance(touched, UseCounts) and len(touched.counts) > 2 * self._size + TOUCHED_MIN:
-            for key in [key for key in touched.counts if key not in touched and self.stored(key) is None]:
-                touched.discard(key)
-            touched.counts.shrink()
-
-    def shrink(self, now_ms: int) -> Iterator[None]:
+    def shrink(self) -> Iterator[None]:
         """Frees what the tables still hold for deleted keys, in steps between which the database may change."""
-        self.forget_oldest_uses(now_ms)
+        while self._trim_uses():
+            yield
+        self.uses.shrink()
         yield
         if self._resting is not None:
-            self._resting.shrink([self.touched, self._touched_before])
+            self._resting.shrink()
         yield from self._expires.shrink()
         if self._schedule is not None:
             yield from self._schedule.compact()
@@ -534,76 +484,40 @@ class Database:
 
     def count_uses(self, rng: Random | None) -> None:
         """Begins to count uses, with this source of chance; None: ends it."""
-        if isinstance(self.touched, UseCounts) != (rng is not None):
-            self.touched = dict(self.touched) if rng is None else UseCounts(rng)
+        if (self.uses.rng is None) != (rng is None):
+            self.uses.rng = rng
             self._report_change()
 
     def note_use_now(self, key: bytes, now_ms: int) -> None:
         """Notes that a key is used."""
-        if not self.notes_uses:
-            return
-        if now_ms != self._now_ms:
-            self._now_ms, self._boxed_now = now_ms, now_ms - self._step_ms
-        touched = self.touched
-        touched[key] = self._boxed_now
-        if len(touched) > self.touched_max:
-            self.forget_oldest_uses(now_ms)
+        if self.notes_uses:
+            self._note_use(key, now_ms)
+
+    def _note_use(self, key: bytes, now_ms: int) -> None:
+        uses = self.uses
+        uses.note(key, now_ms)
+        if len(uses.recent) > uses.recent_max:
+            self._trim_uses()
+
+    def _trim_uses(self) -> bool:
+        return self.uses.trim(self._size - self.cold_count)
 
     def note_use(self, key: bytes, now_ms: int, idle_ms: int, count: int | None) -> None:
         """Notes that a key was last used so long ago, and how often, as whoever restores it says."""
-        touched, now_ms = self.touched, now_ms - self._step_ms
-        if not self.notes_uses:
-            return
-        if not isinstance(touched, UseCounts):
-            touched[key] = now_ms - idle_ms
-        elif count is not None:
-            touched.put(key, now_ms, count)
-
-    def reset_use_count(self, key: bytes) -> None:
-        """Keeps the next value of a key from inheriting its counter."""
-        touched = self.touched
-        if isinstance(touched, UseCounts):
-            touched.counts.pop(key)
+        if self.notes_uses:
+            self.uses.put(key, now_ms, idle_ms, count)
 
     def use_count(self, key: bytes, now_ms: int) -> int:
         """How often a key is used, from 0 to 255; 0 also if that is not known."""
-        touched = self.touched
-        if not isinstance(touched, UseCounts):
-            return 0
-        count, use = touched.count(key, now_ms - self._step_ms), use_in(self._record(key))
-        return decayed(use & USE_COUNT_MAX, used_ms_of(use), now_ms - self._step_ms) if count is None else count
+        return self.uses.count(key, now_ms)
 
     def last_use(self, key: bytes, now_ms: int) -> int:
-        """When a key was last used, Unix milliseconds: exact for resting keys, for the most recently used ones
-        (`TOUCHED_MAX` to twice as many) and for the longest idle ones, for all others the latest time that it can have
-        been."""
-        if known_ms := self.known_use(key):
-            return known_ms
-        resting = self._resting
-        if resting is not None and len(self._record(key)) > 0:
-            return resting.since_ms or now_ms
-        used = self._long_idle.get(key, self._touched_before_since_ms)
-        return (used or min(self.touched.values(), default=now_ms - self._step_ms)) + self._step_ms
-
-    def known_use(self, key: bytes) -> int:
-        """When a key was last used, Unix milliseconds; 0 if that was too long ago to be known."""
-        used = max(self._noted_use(key), used_ms_of(use_in(self._record(key))))
-        return used + self._step_ms if used else 0
-
-    def _noted_use(self, key: bytes) -> int:
-        return self.touched.get(key) or self._touched_before.get(key, 0)
-
-    def shift_uses(self, step_ms: int) -> None:
-        """Moves all past uses with a step of the wall clock, so that idle times stay as they are."""
-        self._step_ms, self._now_ms = self._step_ms + step_ms, 0
+        """Returns when a key was last used, in Unix milliseconds. Without a known use that is `Census.since_ms`."""
+        return self.uses.last_ms(key) or (0 if self._census is None else self._census.since_ms) or now_ms
 
     def forget_use(self, key: bytes) -> None:
         """A key that was evicted is not told from others if it comes again."""
-        for touched in (self.touched, self._touched_before, self._long_idle):
-            if isinstance(touched, UseCounts):
-                touched.discard(key)
-            else:
-                touched.pop(key, None)
+        self.uses.forget(key)
 
     def sample(self, rng: Random, count: int) -> list[bytes]:
         """Some different keys, at most all. Every key has the same chance, however the keys are spread over slots."""
@@ -657,6 +571,10 @@ class Database:
         """Returns a slot's keys from one CRC-32 up to at most another, as `stored` would, and where they end."""
         return self._slots.table_at(number, low, high)
 
+    def part_at(self, number: int, low: int, high: int) -> tuple[dict[bytes, Content], bytes, int]:
+        """Does the same, but returns only the awake keys in the table, and the resting ones as a page."""
+        return self._slots.part_at(number, low, high)
+
     def kinds(self, number: int) -> list[tuple[bytes, type]]:
         """Returns the keys of a slot with the types of their values."""
         return self._slots.kinds(number)
@@ -700,7 +618,7 @@ class Database:
     def saved_bytes(self, with_droppable: bool) -> int:
         """Returns by how much packing lowers `counts`, with or without the keys that `cold-values` may drop."""
         resting = self._resting
-        counter_bytes = 2 * USE_BYTES if isinstance(self.touched, UseCounts) else 0
+        counter_bytes = 0 if self.uses.rng is None else 2 * USE_BYTES
         return 0 if resting is None else resting.saved_bytes(with_droppable, counter_bytes)
 
     def begin_packing(self) -> RestingKeys:
@@ -708,8 +626,6 @@ class Database:
         resting = self._resting
         if resting is None:
             resting = self._resting = self._slots.resting = RestingKeys(self.dictionary)
-            oldest_ms = self._touched_before_since_ms or min(self.touched.values(), default=0)
-            resting.since_ms = oldest_ms and oldest_ms + self._step_ms
             self._slots.offer_more(1)  # an empty database is listed at once
             self._report_use()
         return resting
@@ -737,7 +653,8 @@ class Database:
             value = value_in(self._slots[number], key)
             if value is None or isinstance(value, Cold) or not may_rest(value, config):
                 continue
-            if resting.add(number, key, value, deadline_ms, self._use_to_keep(key, written_ms), config.compresses):
+            use = self.uses.of_awake(key) or (written_ms and self.uses.at(written_ms))
+            if resting.add(number, key, value, deadline_ms, field_of(use), config.compresses):
                 self._pop_awake(number, key)
                 self.forget_use(key)
                 if self._expires.pop(key) != 0:
@@ -758,12 +675,20 @@ class Database:
             if deadlines[at] != 0:
                 self.set_deadline(keys[at], deadlines[at])
 
-    def _use_to_keep(self, key: bytes, now_ms: int) -> int:
-        touched = self.touched
-        if isinstance(touched, UseCounts) and (counted := touched.counts.get(key)):
-            return use_of(counted >> 8, counted & USE_COUNT_MAX)
-        used = self._noted_use(key) or self._long_idle.get(key, self._touched_before_since_ms)
-        return use_of(used or (now_ms and now_ms - self._step_ms), INITIAL)
+    def load_pages(self, starts: list[int], pages: list[bytes], dictionary: bytes, sums: Sums) -> bool:
+        """Takes over the pages of a block as they are. Returns False, and adds no key, if that is not possible."""
+        resting = self._resting
+        if resting is None or self.order is not None or not resting.compressor.takes(dictionary):
+            return False
+        if not self._slots.load_pages(starts, pages):
+            return False
+        resting.count_loaded(sums, pages[0])
+        self.tally.add_packed(sums)
+        self._size += sums.count
+        self._report_use()
+        self._report_change()
+        self._report_due(self.next_deadline())
+        return True
 
     def _record(self, key: bytes) -> bytes:
         return b"" if self._resting is None else self._resting.table.find(slot_of(key), key)
@@ -772,11 +697,9 @@ class Database:
         record = self._record(key)
         return None if self._resting is None or len(record) == 0 else self._resting.copy_of(record)
 
-    def _wake_for_change(self, key: bytes) -> bool:
-        """Returns whether the key was resting."""
-        if self._resting is None or value_in(self._slots[slot_of(key)], key) is not None:
-            return False
-        return self._wake(key, False) is not None
+    def _wake_for_change(self, key: bytes) -> None:
+        if self._resting is not None and value_in(self._slots[slot_of(key)], key) is None:
+            self._wake(key, False)
 
     def _wake(self, key: bytes, keeps_use: bool) -> Value | None:
         """Moves a key from its page to its slot, if it rests. `keeps_use` is False for a change: that is a use, but a
@@ -790,10 +713,9 @@ class Database:
         if deadline_ms != 0:
             self._expires.swap(key, deadline_ms)
             self._add_to_schedule(deadline_ms, key)
-        use, noted_ms, touched = use_in(record), self._noted_use(key), self.touched
-        used_ms = used_ms_of(use)
-        if used_ms != 0 and isinstance(touched, UseCounts):
-            touched.put(key, max(used_ms, noted_ms), decayed(use & USE_COUNT_MAX, used_ms, noted_ms))
-        elif keeps_use and used_ms > noted_ms:
-            touched[key] = used_ms
+        uses = self.uses
+        if keeps_use or uses.rng is not None:
+            uses.note_woken(key, record)
+            if len(uses.recent) > uses.recent_max:
+                self._trim_uses()
         return value

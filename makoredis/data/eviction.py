@@ -2,7 +2,7 @@
 
 Redis does not keep its keys in the order of their use; it looks at a few at random (`maxmemory-samples`), remembers the
 best of those it has ever seen in a small pool, and takes the best one of these. So it is here. What is known of the
-uses of keys (`Database.touched`) is the leader's own and not replicated; what is evicted is, as deletions like any
+uses of keys (`makoredis.data.uses`) is the leader's own and not replicated; what is evicted is, as deletions like any
 other.
 
 Two differences: a candidate that was used since it was put into the pool is looked at anew, and `volatile-ttl` takes
@@ -81,7 +81,7 @@ class Chooser:
         if self._pool_policy is not policy:
             self._pool_policy = policy
             self._pool.clear()
-        # No sample could beat a key whose last use is too old to be known.
+        # No sample could beat a key of which no use is known.
         if not (policy.order is Order.USE and len(self._pool) > 0 and self._pool[-1][0] == 0):
             self._sample(policy, databases, samples, now_ms)
         chosen = self._best(policy, now_ms)
@@ -148,7 +148,7 @@ def rank_of(order: Order, database: Database, key: bytes, now_ms: int) -> int:
     """A key's last use, its count of uses, or its deadline. The lower the rank, the sooner the key goes."""
     if order is Order.FREQUENCY:
         return database.use_count(key, now_ms)
-    return database.deadline(key) if order is Order.DEADLINE else database.known_use(key)
+    return database.deadline(key) if order is Order.DEADLINE else database.uses.last_ms(key)
 
 
 def typical_rank(space: Keyspace, policy: Policy, rng: Random, now_ms: int) -> int | None:
@@ -189,7 +189,7 @@ def _rank(policy: Policy, database: Database, key: bytes, now_ms: int) -> tuple[
     """How well a key is suited to go: the less often used, the longer not used, the better."""
     if policy.order is Order.DEADLINE:
         return -database.deadline(key), 0
-    used = -database.known_use(key)
+    used = -database.uses.last_ms(key)
     if policy.order is Order.FREQUENCY:
         return USE_COUNT_MAX - database.use_count(key, now_ms), used
     return used, 0

@@ -19,7 +19,6 @@ from makoredis.data.slot_array import Content as Content
 from makoredis.data.slot_array import kind_of as kind_of
 from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
 from makoredis.data.stored_ids import StoredIds
-from makoredis.data.uses import UseCounts
 from makoredis.data.values import Hash, Value
 
 DATABASE_COUNT_DEFAULT: Final = 16
@@ -249,8 +248,22 @@ class Keyspace:
     def note_uses_like(self, other: "Keyspace") -> None:
         """Notes the same of uses as another keyspace does."""
         for mine, theirs in zip(self.distinct(), other.by_id):
-            mine.ranks_uses = theirs.ranks_uses
-            mine.count_uses(theirs.touched.rng if isinstance(theirs.touched, UseCounts) else None)
+            mine.count_uses(theirs.uses.rng)
+
+    def note_time(self, now_ms: int, is_led: bool) -> None:
+        """To be called at each tick. It dates the keys whose uses no command notes."""
+        census = self._census
+        if census.since_ms == 0 or (is_led and census.led_ms == 0):  # a new leader has not seen its predecessor's reads
+            census.since_ms = now_ms
+        census.led_ms = now_ms if is_led else 0
+
+    def shift_uses(self, step_ms: int) -> None:
+        """Moves all past uses with a step of the wall clock, so that idle times stay as they are."""
+        census = self._census
+        census.since_ms += step_ms if census.since_ms else 0
+        census.led_ms += step_ms if census.led_ms else 0
+        for database in self.distinct():
+            database.uses.shift(step_ms)
 
     def is_empty(self) -> bool:
         return len(self._census.used) == 0

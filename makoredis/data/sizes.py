@@ -48,7 +48,8 @@ def memory_bytes(value: Value) -> int:
     if isinstance(value, Hash):
         return _hash_bytes(value)
     if isinstance(value, List):
-        return _list_bytes(value)
+        size = list_bytes(value.resident_bytes, value.length)
+        return size + PAGE_BYTES * len(value.blocks) if value.is_paged else size
     if isinstance(value, SortedSet):
         packed_bytes = value.packed_bytes
         return PACKED_BYTES + packed_bytes if packed_bytes else value.payload_bytes + 1000 + 130 * len(value)
@@ -63,10 +64,9 @@ def memory_bytes(value: Value) -> int:
     return value.counted_bytes()
 
 
-def _list_bytes(value: List) -> int:
+def list_bytes(resident_bytes: int, length: int) -> int:
     """The two shares are the headers of its chunks, which are full by their length or by their bytes."""
-    size = 210 + value.resident_bytes + (value.length >> 2) + (value.resident_bytes >> 6)
-    return size + PAGE_BYTES * len(value.blocks) if value.is_paged else size
+    return 210 + resident_bytes + (length >> 2) + (resident_bytes >> 6)
 
 
 def _set_bytes(value: Set) -> int:

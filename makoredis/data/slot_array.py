@@ -18,8 +18,9 @@ from makoredis.base.ids import SLOT_COUNT
 from makoredis.data.config import DataConfig
 from makoredis.data.markers import Cold
 from makoredis.data.resting.keys import RestingKeys
-from makoredis.data.resting.page import names_of
+from makoredis.data.resting.page import EMPTY, names_of, only
 from makoredis.data.slot_table import HASH_BITS, HASH_MAX, POSITION_MAX
+from makoredis.data.tables import NO_ENTRIES
 from makoredis.data.values import Value
 from makoredis.data.values.scan_dict import ScanDict, scan_keys
 
@@ -181,6 +182,13 @@ class SlotArray:
         table.update(awake)
         return table, high
 
+    def part_at(self, number: int, low: int, high: int) -> tuple[dict[bytes, Content], bytes, int]:
+        """See `Database.part_at`. The result must not be changed."""
+        resting = self.resting
+        page, page_low, page_high = (EMPTY, 0, HASH_MAX) if resting is None else resting.table.page_at(number, low)
+        awake, high = self._awake_at(number, low, min(high, page_high))
+        return awake, page if low == page_low and high == page_high else only(page, low, high, NO_ENTRIES), high
+
     def _awake_at(self, number: int, low: int, high: int) -> tuple[dict[bytes, Content], int]:
         slot = self[number]
         if isinstance(slot, dict):
@@ -262,6 +270,31 @@ class SlotArray:
             self.open(number)
         return resting.load(number, keys, values, deadlines, config)
 
+    def load_pages(self, starts: list[int], pages: list[bytes]) -> bool:
+        """Adds pages, given their rising first positions, for the database to count.
+
+        Returns: False, and adds none, unless they follow all resting keys of their slots and have no awake one.
+        """
+        resting, before = self.resting, -1
+        if resting is None:
+            return False
+        for at in range(len(pages)):
+            number = starts[at] >> HASH_BITS
+            slot = self[number]
+            if slot is not NO_KEYS:
+                if number != before and resting.table.first_free(number) > starts[at] & HASH_MAX:
+                    return False
+                if _length(slot) > 0 and any(value_in(slot, key) is not None for key in names_of(pages[at])):
+                    return False
+            before = number
+        for at in range(len(pages)):
+            number = starts[at] >> HASH_BITS
+            if self[number] is NO_KEYS:
+                self.open(number)
+            resting.table.append(number, starts[at] & HASH_MAX, pages[at])
+            self.count_key(number, pages[at][0])
+        return True
+
     def offer_more(self, count: int) -> bool:
         """See `Database.offer_more`. It goes through the keys in the order of their positions."""
         resting = self.resting
@@ -291,7 +324,7 @@ class SlotArray:
             self._slots, self._run_sizes, self._is_dense = [self._slots[each] for each in self._numbers], [], False
 
     def count_key(self, number: int, change: int) -> None:
-        """Notes that a slot has gained (1) or lost (-1) a key."""
+        """Notes that a slot has gained keys, or lost some (below 0)."""
         run, region = number // _RUN_SLOTS, number // _REGION_SLOTS
         if len(self._region_sizes) > 0:
             self._region_sizes[region] = self._region_sizes[region] + change

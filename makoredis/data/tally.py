@@ -6,6 +6,7 @@ report when it is done. Reads and checkpoints change which pages are in memory, 
 
 from typing import Final
 
+from makoredis.data.resting.sums import Sums
 from makoredis.data.sizes import KEY_BYTES, STRING_BYTES, can_be_cold, is_droppable, memory_bytes
 from makoredis.data.slot_array import DENSE_FROM
 from makoredis.data.tables import NO_ENTRIES, delete
@@ -56,6 +57,12 @@ class Tally:
             self.series = self.series or {}
             self.series[key] = value
         self._count(value, 1)
+
+    def add_packed(self, sums: Sums) -> None:
+        """Counts the names and values of pages that were loaded whole."""
+        self.name_bytes += sums.name_bytes
+        self._pinned_bytes += sums.value_bytes - sums.droppable_bytes
+        self._droppable_bytes += sums.droppable_bytes
 
     def remove(self, key: bytes, value: Value) -> None:
         if value is self._edited:

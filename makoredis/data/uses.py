@@ -1,102 +1,196 @@
-"""How often keys are used, as Redis counts it for its LFU policies (`makoredis.data.eviction`) and OBJECT FREQ.
+"""When each key was last used, and how often: for OBJECT IDLETIME and FREQ, and for eviction. It is not replicated.
 
-A counter of 8 bits grows the slower the higher it is (a hundred needs some fifty thousand uses), and goes down by one
-for each minute without a use. Which use counts is left to chance: equal histories give similar counters, not equal
-ones.
+A *use* is a time in milliseconds, with the LFU counter in the byte below it. A resting key has its use in its record.
+The use of an awake key is noted in a dict, and moves to a compact table when that dict is full. So none is forgotten.
+
+The counter is Redis's. It has 8 bits, grows the slower the higher it is (a hundred needs some fifty thousand uses), and
+goes down by one for each minute without a use. Which use counts is random: equal histories give similar counters.
 """
 
-from itertools import islice
 from random import Random
+from typing import Any, Final
 
-from makoredis.data.key_deadlines import KeyDeadlines
+from xxhash import xxh3_64_digest
 
-INITIAL = 5
-"""Of a key that was used once."""
-USE_COUNT_MAX = 255
-_LOG_FACTOR = 10
-_DECAY_MS = 60_000
-_IDLE_MS_MIN = 1000
-"""OBJECT IDLETIME shows seconds."""
+from makoredis.data.resting.page import new_record, use_at
+from makoredis.data.resting.table import PageTable
+from makoredis.data.slot_array import SlotArray, value_in
+from makoredis.data.slots import slot_of
+from makoredis.data.tables import shrink
 
-
-def long_idle(
-    kept: dict[bytes, int], gone: dict[bytes, int], later: dict[bytes, int], end_ms: int, count_max: int
-) -> dict[bytes, int]:
-    """Returns the uses that outlast their generation, so that a busy database still knows its longest idle keys.
-
-    Args:
-        kept: the result for the generation before.
-        gone: the generation that is dropped. Without an entry, a key counts as used at its end, which is `end_ms`.
-        later: the generation behind it.
-    """
-    kept = kept or {}  # an empty one may be shared
-    for generation in (gone, later) if kept else ():
-        for key in kept.keys() & generation.keys():
-            del kept[key]
-    idle_ms = end_ms - _IDLE_MS_MIN
-    if len(kept) < count_max and min(gone.values(), default=end_ms) <= idle_ms:
-        idle = ((key, used_ms) for key, used_ms in gone.items() if used_ms <= idle_ms and key not in later)
-        kept.update(islice(idle, count_max - len(kept)))
-    return kept
+INITIAL: Final = 5
+"""The counter of a key that was used once."""
+USE_COUNT_MAX: Final = 255
+RECENT_MAX = 1 << 17
+"""The dict has at most this many uses. That is more than the keys that stay unpacked by default."""
+RECENT_SPARE = 128
+"""The dict has room for the keys with values in memory, a quarter more, and this many."""
+_MOVED_AT_ONCE: Final = 8
+_LOG_FACTOR: Final = 10
+_DECAY_MS: Final = 60_000
+_STEP_BITS: Final = 3
+_FIELD_MS_MAX: Final = (1 << 40 + _STEP_BITS) - 1
+"""A record has the time in 40 bits, in steps of 8 ms."""
+_NAME_BYTES: Final = 6
+"""The compact table has this much of a name's hash in its place, and one more byte chooses the pages."""
+_NO_KEYS: Final[list[bytes]] = []
+_hash: Final[Any] = xxh3_64_digest
 
 
-def decayed(count: int, used_ms: int, now_ms: int) -> int:
-    """Returns what a counter is now that had this value at its key's last use."""
-    return max(count - max(now_ms - used_ms, 0) // _DECAY_MS, 0)
+def field_of(use: int) -> int:
+    """Returns a use as a record has it."""
+    return min(max(use >> 8, 0), _FIELD_MS_MAX) >> _STEP_BITS << 8 | use & USE_COUNT_MAX
 
 
-class UseCounts(dict[bytes, int]):
-    """Key → when it was last used, as `Database.touched`, with a counter beside it.
+def use_in(record: bytes) -> int:
+    """Returns the use in a record; 0 if it is unknown, or for no record."""
+    field = int(use_at(record, 0)) if len(record) > 0 else 0
+    return field >> 8 << _STEP_BITS + 8 | field & USE_COUNT_MAX
 
-    The counters of keys that were used more than once outlast the generations, so a scan cannot displace them.
-    """
 
-    __slots__ = ("_before", "counts", "rng")
+def _decayed(use: int, now_ms: int) -> int:
+    return max((use & USE_COUNT_MAX) - max(now_ms - (use >> 8), 0) // _DECAY_MS, 0)
 
-    def __init__(self, rng: Random, before: "UseCounts | None" = None) -> None:
-        """
-        Args:
-            before: the generation before this one, where counters go on from.
-        """
-        super().__init__()
-        self.counts: KeyDeadlines = KeyDeadlines() if before is None else before.counts
-        """Each counter other than `INITIAL` in the low byte, and above it the time of the last use."""
-        self.rng = rng
-        self._before = before
 
-    def __setitem__(self, key: bytes, now_ms: int) -> None:
-        count = self.count(key, now_ms)
-        if count is None:
-            super().__setitem__(key, now_ms)
+class Uses:
+    """The uses of one database's keys. Its methods take and return Unix milliseconds."""
+
+    __slots__ = ("_boxed", "_next", "_now_ms", "_older", "_slots", "_step_ms", "recent", "recent_max", "rng")
+
+    def __init__(self, slots: SlotArray) -> None:
+        self._slots = slots
+        self.recent: dict[bytes, int] = {}
+        """It may have keys that are missing or rest."""
+        self.recent_max = 0
+        """Beyond this length of `recent`, `trim` has to be called."""
+        self._next = _NO_KEYS
+        """The keys that leave `recent` next, last first."""
+        self._older: PageTable | None = None
+        """The compact table. It has only awake keys, and `recent` overrides it."""
+        self.rng: Random | None = None
+        """None unless uses are counted."""
+        self._step_ms = 0
+        """The steps of the wall clock, which all noted times leave out."""
+        self._now_ms = 0
+        self._boxed: Any = INITIAL
+        """The uncounted use at `_now_ms`, as one object for all keys of that millisecond."""
+
+    def at(self, now_ms: int) -> int:
+        """Returns a first use at this time."""
+        return (now_ms - self._step_ms) << 8 | INITIAL
+
+    def note(self, key: bytes, now_ms: int) -> None:
+        if now_ms != self._now_ms:
+            self._now_ms, self._boxed = now_ms, self.at(now_ms)
+        rng = self.rng
+        if rng is None or (use := self._find(key)) == 0:
+            self.recent[key] = self._boxed
             return
-        if count < USE_COUNT_MAX and self.rng.random() * (max(count - INITIAL, 0) * _LOG_FACTOR + 1) < 1:
+        count = _decayed(use, now_ms - self._step_ms)
+        if count < USE_COUNT_MAX and rng.random() * (max(count - INITIAL, 0) * _LOG_FACTOR + 1) < 1:
             count += 1
-        self.put(key, now_ms, count)
+        self.recent[key] = (now_ms - self._step_ms) << 8 | count
 
-    def put(self, key: bytes, now_ms: int, count: int) -> None:
-        """Notes a use, and what the counter is then."""
-        self.counts.swap(key, now_ms << 8 | count)
-        super().__setitem__(key, now_ms)
+    def put(self, key: bytes, now_ms: int, idle_ms: int, count: int | None) -> None:
+        """Notes how long ago an awake key was last used, or how often if uses are counted."""
+        if self.rng is None:
+            self.recent[key] = self.at(now_ms - idle_ms)
+        elif count is not None:
+            self.recent[key] = (now_ms - self._step_ms) << 8 | count
 
-    def update(self, uses: dict[bytes, int]) -> None:  # type: ignore[override]
-        """Notes a use of each of these keys."""
-        for key, now_ms in uses.items():
-            self[key] = now_ms
+    def note_woken(self, key: bytes, record: bytes) -> None:
+        use = use_in(record)
+        if use > self.recent.get(key, 0):
+            self.recent[key] = use
 
-    def discard(self, key: bytes) -> None:
-        """Forgets a key."""
-        self.pop(key, None)
-        self.counts.pop(key)
+    def reset_count(self, key: bytes) -> None:
+        """Keeps the next value of a key from inheriting its counter."""
+        if use := self.recent.get(key, 0):
+            self.recent[key] = use >> 8 << 8 | INITIAL
 
-    def count(self, key: bytes, now_ms: int) -> int | None:
-        """The counter of a key as it is now; None if its last use is not known."""
-        if counted := self.counts.get(key):
-            used, count = counted >> 8, counted & USE_COUNT_MAX
+    def forget(self, key: bytes) -> None:
+        self.recent.pop(key, None)
+        self._forget_older(key)
+
+    def note_removed(self, key: bytes) -> None:
+        """Forgets a key, unless it is being used now: the same command may create it again."""
+        use = self.recent.get(key, 0)
+        if use != 0 and not self._is_now(use):
+            del self.recent[key]
+        self._forget_older(key)
+
+    def _is_now(self, use: int) -> bool:
+        return use >> 8 == self._now_ms - self._step_ms
+
+    def _forget_older(self, key: bytes) -> None:
+        older = self._older
+        if older is not None and len(_find_in(older, key)) > 0:
+            older.remove_found()
+            self._older = older if older.count > 0 else None
+
+    def shift(self, step_ms: int) -> None:
+        """Moves all past uses with a step of the wall clock, so that idle times stay as they are."""
+        self._step_ms += step_ms
+        self._boxed = self.at(self._now_ms)
+
+    def of_awake(self, key: bytes) -> int:
+        """Returns the use of a key that does not rest, or 0."""
+        use, older = self.recent.get(key, 0), self._older
+        return use if use != 0 or older is None else use_in(_find_in(older, key))
+
+    def _find(self, key: bytes) -> int:
+        use, resting, number = self.of_awake(key), self._slots.resting, slot_of(key)
+        if resting is None or value_in(self._slots[number], key) is not None:
+            return use
+        return max(use, use_in(resting.table.find(number, key)))
+
+    def last_ms(self, key: bytes) -> int:
+        """Returns when a key was last used; 0 if this node has seen no use."""
+        used_ms = self._find(key) >> 8
+        return used_ms + self._step_ms if used_ms != 0 else 0
+
+    def count(self, key: bytes, now_ms: int) -> int:
+        """Returns a key's counter as it is now; 0 also if it is not known."""
+        return 0 if self.rng is None else _decayed(self._find(key), now_ms - self._step_ms)
+
+    def trim(self, key_count: int) -> bool:
+        """Moves a few uses out of a full dict, given how many values are in memory. Returns whether any left."""
+        self.recent_max, before = min(RECENT_MAX, key_count + key_count // 4 + RECENT_SPARE), len(self.recent)
+        for _ in range(min(before, _MOVED_AT_ONCE) if before > self.recent_max else 0):
+            if len(self._next) == 0:
+                self._next = list(self.recent)
+                self._next.reverse()
+            key = self._next.pop()
+            use = self.recent.get(key, 0)
+            # A missing key that is being used now may be about to be written.
+            if use != 0 and (self._keep(key, use) or not self._is_now(use)):
+                del self.recent[key]
+        return len(self.recent) < before
+
+    def _keep(self, key: bytes, use: int) -> bool:
+        """Copies a use to the compact table, or to the key's record. Returns False if the key is missing."""
+        number, resting, older = slot_of(key), self._slots.resting, self._older
+        if value_in(self._slots[number], key) is None:
+            if resting is None or len(record := resting.table.find(number, key)) == 0:
+                return False
+            resting.table.set_use_of_found(field_of(max(use, use_in(record))))
+            return True
+        if older is None:
+            older = self._older = PageTable()
+        hashed: bytes = _hash(key)
+        name = hashed[:_NAME_BYTES]
+        if len(older.find(hashed[_NAME_BYTES], name)) > 0:
+            older.set_use_of_found(field_of(use))
         else:
-            used, count = self.get(key, -1 if self._before is None else self._before.get(key, -1)), INITIAL
-        return None if used < 0 else decayed(count, used, now_ms)
+            older.add(hashed[_NAME_BYTES], name, new_record(0, name, b"", 0, field_of(use)))
+        return True
 
-    def renewed(self) -> "UseCounts":
-        """An empty one for the next generation."""
-        self._before = None
-        return UseCounts(self.rng, self)
+    def shrink(self) -> None:
+        """Frees the room that keys have left in the dict."""
+        self._next = _NO_KEYS
+        shrink(self.recent)
+
+
+def _find_in(older: PageTable, key: bytes) -> bytes:
+    hashed: bytes = _hash(key)
+    return older.find(hashed[_NAME_BYTES], hashed[:_NAME_BYTES])

@@ -1,17 +1,23 @@
 """A node with more small keys than `unpacked-keys` packs the others, within `maxmemory` and across a restart."""
 
 import time
+from contextlib import closing
 
 import pytest
 import redis
 
+from makoredis.admin.damage import salvage
+from makoredis.data.blocks import BLOCK_KEYS
+from makoredis.storage.engine import LevelDbEngine
 from tests.cluster.archiving import ctl
-from tests.cluster.processes import wait_for
+from tests.cluster.damage.test_flipped_bit import compact, saved
+from tests.cluster.processes import Cluster, wait_for
 from tests.network.test_eviction import counted
 from tests.unit.data.test_resting import session
 
 FEW = {"unpacked-keys": 500}
 LIMIT = 2_000_000
+DICTIONARY_MAGIC = b"\x37\xa4\x30\xec"
 
 
 def name(number):
@@ -101,6 +107,84 @@ def test_a_backup_of_a_full_node_fits_into_the_same_limit(new_server, tmp_path):
     ctl("-p", source.port, "backup", file)
     ctl("-p", target.port, "restore", file)
     assert target.client().dbsize() == 25_000
+
+
+def stored_dictionaries(data):
+    with closing(LevelDbEngine(data / "db", create=False)) as engine:
+        return sum(DICTIONARY_MAGIC in row for _, row in engine.scan(b"", b"\xff"))
+
+
+def saved_with_pages(server):
+    client = server.start().client()
+    write(client, range(6000))
+    wait_for(lambda: packed(client) == 6000, "all keys rest")
+    saved(client)
+    return client
+
+
+def test_tools_read_stored_pages(new_server, tmp_path):
+    source, target = new_server(parameters=FEW), new_server().start()
+    saved_with_pages(source)
+    ctl("-p", source.port, "verify", "--stored")
+    ctl("-p", source.port, "backup", tmp_path / "backup")
+    ctl("-p", target.port, "restore", tmp_path / "backup")
+    assert DICTIONARY_MAGIC in (tmp_path / "backup").read_bytes()
+    assert read_all(target.client(), 6000) == list(range(6000))
+
+
+def test_a_flush_takes_the_dictionary_off_the_disk(new_server):
+    server = new_server(parameters=FEW)
+    saved_with_pages(server)
+    server.kill()
+    assert stored_dictionaries(server.data) > 5
+    client = server.start().client()
+    count = client.info("persistence")["rdb_saves"]
+    client.flushall()
+    wait_for(lambda: client.info("persistence")["rdb_saves"] > count, "a checkpoint follows")
+    server.stop()
+    assert stored_dictionaries(server.data) == 0
+
+
+def test_a_damaged_dictionary_costs_one_block(new_server):
+    server = new_server(parameters=FEW, settings={"disk_ballast_bytes": 0})
+    saved_with_pages(server)
+    server.stop()
+    compact(server.data)
+    table = max((server.data / "db").glob("*.ldb"), key=lambda each: each.stat().st_size)
+    content = bytearray(table.read_bytes())
+    content[content.index(DICTIONARY_MAGIC) + 100] ^= 1
+    table.write_bytes(content)
+    assert salvage.main([str(server.data)]) == 0
+    client = server.start().client()
+    assert 6000 - BLOCK_KEYS <= len(read_all(client, 6000)) == client.dbsize() - client.exists("saved") < 6000
+
+
+def test_a_full_follower_installs_a_snapshot_within_its_limit(tmp_path):
+    parameters = FEW | {"maxmemory": LIMIT}
+    with Cluster(tmp_path, parameters=parameters, log_keep_bytes=4096).start() as cluster:
+        wait_for(lambda: cluster[1].client().set("saved", 1), "the shard has a leader")
+        roles = {number: cluster[number].client().role()[0] for number in (1, 2, 3)}
+        follower, *others = (cluster[number] for number in sorted(roles, key=roles.get, reverse=True))
+        client = others[-1].client()
+        write(client, range(3000))
+        follower.kill()
+        with pytest.raises(redis.OutOfMemoryError):
+            write(client, range(3000, 30_000))
+        client.delete(*names(range(400)))
+        saved(client, *(each.client() for each in others))
+        for each in others:  # neither has the entries in memory then
+            each.stop()
+            each.start()
+        size, reader = wait_for(client.dbsize, "the shard has a leader"), follower.start().client()
+        counts = []
+
+        def has_all():
+            counts.append(counted(reader))
+            return reader.info("memory")["values_in_memory"] == size
+
+        wait_for(has_all, "the follower has all keys")
+        assert size > 9000 and max(counts) <= LIMIT and packed(reader) > size - 600
+        assert reader.info("everything")["snapshots_installed"] == 1
 
 
 def test_every_key_rests_at_once_and_keeps_its_idle_time(new_server):

@@ -179,13 +179,13 @@ class BlockCapture:
         ts, apart = self._moment(db, first, found.last)
         moved = self._moved(stored, first, found.last)
         apart.update(moved)
-        block = blocks.capture(space.by_id[db], found, apart)
+        encoded, key_count = blocks.encode_stored(space.by_id[db], found, apart)
         apart.update(dict.fromkeys(found.others))
         due = [key for key in apart if key in moved or not (key in current or key in early)]
         untouched = apart.keys() - due - early.keys()
         assert all(key in kept and key not in changed and not is_emptied for key in untouched), "a row is not current"
         stale = [(stored, position >> HASH_BITS, key) for key, position in kept.items() if key not in apart]
-        row = block_row(stored, Head(first, found.last, len(block.keys), len(apart)), ts, block.encode())
+        row = block_row(stored, Head(first, found.last, key_count, len(apart)), ts, encoded)
         own.forget_to(found.last)
         self._rows.forget(db, [key for _, _, key in stale])
         yield from self._writer.put_together(self._rows.together([(stored, key) for key in due]), row, stale)
@@ -193,7 +193,8 @@ class BlockCapture:
 
     def _cut(self, stored: int, first: int, last: int) -> blocks.Cut:
         space = self._space
-        return blocks.cut(space.by_id[space.stored_ids.holder(stored)], first, last, self.holds_values)
+        database = space.by_id[space.stored_ids.holder(stored)]
+        return blocks.cut(database, first, last, self.holds_values, keeps_pages=space.config.compresses)
 
     def _moved(self, stored: int, first: int, last: int) -> Keys:
         partners: Iterable[Name] = self._space.moves.partners

@@ -76,7 +76,9 @@ class ShardLoader:
         if tag == BLOCK:
             if ts > self.saved.ts:
                 self.block_times.add(stored, *head_of(key)[:2], ts)
-            self.put_keys(stored, blocks.decode(value))
+            if head_of(key).key_count:
+                self._with_blocks.add(stored)
+            self._note_loaded(blocks.load_stored(self.space.by_id[db], value, self.space.config))
             return
         if ts > self.saved.ts or self.block_times.of(stored, key):
             self._newer[stored, key] = ts
@@ -173,6 +175,7 @@ class ShardLoader:
     def replica(self, knowledge: Knowledge) -> Replica:
         """What was loaded. The next checkpoint writes only what changes from here on."""
         self._drop_decoded()
+        self.space.pack_loaded()
         for stored in self.saved.packed:
             database = self.space.by_id[self.space.stored_ids.holder(stored)]
             if database.size == 0:  # its dictionary must not outlast its keys

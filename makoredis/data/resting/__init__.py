@@ -1,7 +1,7 @@
 """Small keys at rest, packed into pages (docs/adr/0282).
 
 A key is either *awake*, as Python objects in its slot's dict, or *rests* as a record in a page; never both. Only
-`Database` knows which. Pages exist in memory only, and differ between replicas.
+`Database` knows which. Pages differ between replicas. Blocks store them as they are (`makoredis.data.blocks`).
 
-Reading order: `page` → `table` → `compression` → `records` → `keys`.
+Reading order: `page` → `table` → `compression` → `records` → `sums` → `keys`.
 """

@@ -11,22 +11,17 @@ from zlib import crc32
 from makoredis.data.config import DataConfig
 from makoredis.data.resting import records
 from makoredis.data.resting.compression import Compressor
-from makoredis.data.resting.page import NEVER, bounds_of, deadline_at, fits, name_at, new_record, records_of, use_at
+from makoredis.data.resting.page import NEVER, bounds_of, fits, name_at, new_record, records_of
 from makoredis.data.resting.records import IS_COMPRESSED, NO_RECORD
+from makoredis.data.resting.sums import Sums, awake_bytes, resting_bytes, saved_at
 from makoredis.data.resting.table import PageTable
-from makoredis.data.sizes import DEADLINE_BYTES, KEY_BYTES, is_droppable, memory_bytes
+from makoredis.data.sizes import is_droppable, memory_bytes
 from makoredis.data.slot_table import POSITION_MAX
 from makoredis.data.tables import shrink
 from makoredis.data.values import Value
 
 _AWAKE_BYTES: Final = 256
 """About what a key takes more while it is awake."""
-_USE_SHIFT: Final = 3
-"""A record's use has the time in steps of 8 ms, and the LFU counter in its low byte."""
-_USED_MS_MAX: Final = (1 << 40 + _USE_SHIFT) - 1
-_RECORD_OVERHEAD_BYTES: Final = 8
-_RECORD_OVERHEAD_SHARE: Final = 32
-"""A record's entry and its share of the page's overhead take 8 bytes and 1/32 of its size."""
 _IS_DROPPABLE: Final = 1
 _SAVING_SHIFT: Final = 1
 """A *saving* is a number of bytes above this flag."""
@@ -45,26 +40,10 @@ def may_rest(value: Value, config: DataConfig) -> bool:
     return not (config.cold_values and is_droppable(value, memory_bytes(value)))
 
 
-def use_of(used_ms: int, count: int) -> int:
-    """Returns the use field of a record."""
-    return min(max(used_ms, 0), _USED_MS_MAX) >> _USE_SHIFT << 8 | count
-
-
-def use_in(record: bytes) -> int:
-    """Returns the use field of a record; 0 for no record."""
-    return int(use_at(record, 0)) if len(record) > 0 else 0
-
-
-def used_ms_of(use: int) -> int:
-    return use >> 8 << _USE_SHIFT
-
-
-def _awake_bytes(key: bytes, value_bytes: int, has_deadline: bool) -> int:
-    return KEY_BYTES + len(key) + value_bytes + (DEADLINE_BYTES if has_deadline else 0)
-
-
-def _resting_bytes(record_bytes: int) -> int:
-    return record_bytes + record_bytes // _RECORD_OVERHEAD_SHARE + _RECORD_OVERHEAD_BYTES
+def _saving_of(record: bytes) -> int:
+    size = records.memory_at(record, 0, len(record))
+    flag = _IS_DROPPABLE if records.is_droppable_at(record, 0, size) else 0
+    return int(saved_at(record, 0, len(record), size) << _SAVING_SHIFT | flag)
 
 
 class _Queue:
@@ -105,8 +84,6 @@ class RestingKeys:
         self.woken_bytes = 0
         self.listed_to = 0
         """Below this position, the keys that were there before packing began have been offered."""
-        self.since_ms = 0
-        """A time before which all keys without a known use were last used."""
 
     @property
     def fresh_count(self) -> int:
@@ -154,7 +131,7 @@ class RestingKeys:
         record = self._record_of(key, value, deadline_ms, use, compresses)
         if len(record) == 0 or not self.table.add(number, key, record):
             return False
-        self._count(self._saving(key, value, record), 1)
+        self._count(_saving_of(record), 1)
         return True
 
     def load(
@@ -180,28 +157,37 @@ class RestingKeys:
                 is_taken[at] = True
                 hashes.append(hashed)
                 found.append(record)
-                self._count(self._saving(key, value, record), 1)
+                self._count(_saving_of(record), 1)
         self.table.extend(number, hashes, found)
         return is_taken
+
+    def count_loaded(self, sums: Sums, sample: bytes) -> None:
+        """Counts the keys of pages that were appended to the table, given one of those pages."""
+        for record in records_of(sample) if len(self.compressor.dictionary) > 0 else ():
+            at = records.payload_start(record, 0)
+            self.compressor.note_sizes(records.payload_bytes(record, 0, len(record)), len(record) - at)
+        self.table.deadline_count += sums.deadline_count
+        self._saved_bytes += sums.saved_bytes
+        self._saved_droppable_bytes += sums.saved_droppable_bytes
 
     def estimate_saving(self, key: bytes, value: Value, deadline_ms: int) -> int:
         """Returns how many bytes `add` would save, and stores nothing."""
         record = self._record_of(key, value, deadline_ms, 0, True)
-        return self._saving(key, value, record) >> _SAVING_SHIFT if len(record) > 0 else 0
+        return _saving_of(record) >> _SAVING_SHIFT if len(record) > 0 else 0
 
     def _record_of(self, key: bytes, value: Value, deadline_ms: int, use: int, compresses: bool) -> bytes:
-        tag, body = records.encode(value)
-        if tag == NO_RECORD or not fits(key, len(body)) or not 0 <= deadline_ms < NEVER:
+        tag, prefix, payload = records.encode(value)
+        if tag == NO_RECORD or not fits(key, len(prefix) + len(payload)) or not 0 <= deadline_ms < NEVER:
             return b""
-        compressed = self.compressor.compress(body) if compresses else b""
+        compressed = self.compressor.compress(payload) if compresses else b""
         if len(compressed) > 0:
-            tag, body = tag | IS_COMPRESSED, compressed
-        return new_record(tag, key, body, deadline_ms, use)
+            tag, payload = tag | IS_COMPRESSED, compressed
+        return new_record(tag, key, prefix + payload, deadline_ms, use)
 
     def wake_found(self, key: bytes, record: bytes) -> Value:
         """Takes the record that the table has just found out of its page, and returns its value."""
         value = records.decode(record, self.compressor, False)
-        saving = self._woken.savings[key] = self._saving(key, value, record)
+        saving = self._woken.savings[key] = _saving_of(record)
         self.woken_bytes += saving >> _SAVING_SHIFT
         self.table.remove_found()
         return value
@@ -209,23 +195,16 @@ class RestingKeys:
     def copy_of(self, record: bytes) -> Value:
         return records.decode(record, self.compressor, True)
 
-    def _saving(self, key: bytes, value: Value, record: bytes) -> int:
-        size = memory_bytes(value)
-        saved = max(0, _awake_bytes(key, size, deadline_at(record, 0) != 0) - _resting_bytes(len(record)))
-        return saved << _SAVING_SHIFT | (_IS_DROPPABLE if is_droppable(value, size) else 0)
-
     def _count(self, saving: int, sign: int) -> None:
         size = sign * (saving >> _SAVING_SHIFT)
         self._saved_bytes += size
         if saving & _IS_DROPPABLE:
             self._saved_droppable_bytes += size
 
-    def shrink(self, uses: list[dict[bytes, int]]) -> None:
-        """Frees the room that resting keys have left in the queues, and in these tables of uses."""
+    def shrink(self) -> None:
+        """Frees the room that resting keys have left in the queues."""
         self._fresh.shrink()
         self._woken.shrink()
-        for table in uses:
-            shrink(table)
 
     def copies(self, page: bytes, low: int, high: int, is_whole: bool) -> dict[bytes, Any]:
         """Returns copies of a page's values within a range of CRC-32s, which may be known to cover the whole page."""
@@ -250,6 +229,6 @@ def usage_bytes(resting: RestingKeys | None, key: bytes, value: Value, deadline_
     A resting value counts with its database's mean compression. Its own would let a client guess at the dictionary.
     """
     if resting is None:
-        return _awake_bytes(key, memory_bytes(value), deadline_ms != 0)
-    head, body = new_record(0, key, b"", deadline_ms, 0), records.encode(value)[1]
-    return _resting_bytes(len(head) + resting.compressor.mean_size(len(body)))
+        return awake_bytes(len(key), memory_bytes(value), deadline_ms != 0)
+    _, prefix, payload = records.encode(value)
+    return resting_bytes(len(new_record(0, key, prefix, deadline_ms, 0)) + resting.compressor.mean_size(len(payload)))

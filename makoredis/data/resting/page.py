@@ -5,6 +5,7 @@
     records  oldest first: tag (1), length of the name (1), use (6), deadline (6, if the tag says so), name, body
 
 Numbers are big-endian. An entry and a record are each addressed by their offset in the page.
+This is a file format (feature level 10), because blocks store pages.
 """
 
 from typing import Any, Final
@@ -24,6 +25,8 @@ ENTRY_BYTES: Final = 3
 _USE_AT: Final = 2
 _DEADLINE_AT: Final = 8
 _NUMBER_BYTES: Final = 6
+_UNUSED: Final = [bytes([length]) + bytes(_NUMBER_BYTES) for length in range(NAME_BYTES_MAX + 1)]
+"""For each length of a name, that byte with an unknown use behind it."""
 _crc32: Final[Any] = crc32
 
 
@@ -196,6 +199,35 @@ def _page_of(entries: list[bytes], records: list[bytes]) -> bytes:
     """Takes both lists newest first."""
     records.reverse()
     return _with_head(b"".join([BYTE[len(entries)], EMPTY[1:], *entries, *records]))
+
+
+def only(page: bytes, low: int, high: int, skipped: dict[bytes, None]) -> bytes:
+    """Returns a page of the keys within a range of CRC-32s, without some."""
+    records = records_of(page)
+    entries: list[bytes] = []
+    kept: list[bytes] = []
+    for rank in range(len(records)):
+        key, entry = name_at(records[rank], 0), HEAD_BYTES + ENTRY_BYTES * rank
+        if key not in skipped and low <= _crc32(key) <= high:
+            entries.append(page[entry : entry + ENTRY_BYTES])
+            kept.append(records[rank])
+    return page if len(kept) == len(records) else _page_of(entries, kept)
+
+
+def without_history(page: bytes, tag_bits: i64) -> bytes:
+    """Returns a page in which all uses, and these bits of all tags, are 0."""
+    pieces: list[bytes] = []
+    end: i64 = len(page)
+    start = end
+    for rank in range(i64(page[0])):
+        start -= length_at(page, HEAD_BYTES + ENTRY_BYTES * rank)
+        pieces.append(page[start + _DEADLINE_AT : end])
+        pieces.append(_UNUSED[page[start + 1]])
+        pieces.append(BYTE[i64(page[start]) & ~tag_bits])
+        end = start
+    pieces.append(page[:end])
+    pieces.reverse()
+    return b"".join(pieces)
 
 
 def new_page(hashes: list[int], records: list[bytes]) -> bytes:

@@ -1,7 +1,8 @@
-"""Values ⇄ the tags and bodies of records.
+"""Values ⇄ the tags and bodies of records. This is a file format (feature level 10), because blocks store pages.
 
-A string is its own body. A packed collection's body is its length (1 byte), its size (2), and its packed bytes with
-their index. So it comes back exactly as it was, in constant time and without validation.
+A body is a *payload*, which may be compressed. A string is its own payload. A packed collection's is its packed bytes
+with their index, behind its length (1 byte) and its size (2). So it comes back exactly as it was, in constant time and
+without validation, and its memory is known without expanding it.
 
 Left out, and always awake: strings that were changed in place, hashes with deadlines of fields, and all other types.
 """
@@ -10,8 +11,9 @@ from typing import Final
 
 from mypy_extensions import i64
 
-from makoredis.data.resting.compression import Compressor
+from makoredis.data.resting.compression import Compressor, expanded_bytes
 from makoredis.data.resting.page import RECORD_BYTES_MAX, body_start
+from makoredis.data.sizes import PACKED_BYTES, STRING_BYTES, VALUE_BYTES_MIN, can_be_cold, list_bytes
 from makoredis.data.values import Hash, List, Set, SortedSet, Value
 from makoredis.data.values.packed import BYTE
 
@@ -20,20 +22,22 @@ _HASH: Final = 1
 _SET: Final = 2
 _SORTED_SET: Final = 3
 _LIST: Final = 4
-_KINDS: Final[tuple[type, ...]] = (bytes, Hash, Set, SortedSet, List)
+_PINNED_STRING: Final = 5
+"""The kind of a string that cannot be cold."""
+_KINDS: Final[tuple[type, ...]] = (bytes, Hash, Set, SortedSet, List, bytes)
 _KIND_MASK: Final = 7
 _FORM_SHIFT: Final = 3
-_FORM_MASK: Final = 3
+FORM_BITS: Final = 3 << _FORM_SHIFT
 """A tag has the kind in its low bits, and above them the `form` that OBJECT ENCODING depends on."""
 IS_COMPRESSED: Final = 0x40
 NO_RECORD: Final = -1
 _PREFIX_BYTES: Final = 3
 
 
-def encode(value: Value) -> tuple[int, bytes]:
-    """Returns a value's tag and body. The tag is `NO_RECORD` if the value cannot rest."""
+def encode(value: Value) -> tuple[int, bytes, bytes]:
+    """Returns a value's tag, what precedes its payload, and that. The tag is `NO_RECORD` if the value cannot rest."""
     if isinstance(value, bytes):
-        return _STRING, value
+        return _STRING if can_be_cold(value) else _PINNED_STRING, b"", value
     if isinstance(value, Hash) and value.deadlines is None:
         return _collection(_HASH, value.form, len(value), value.payload_bytes, value.image())
     if isinstance(value, Set):
@@ -42,32 +46,64 @@ def encode(value: Value) -> tuple[int, bytes]:
         return _collection(_SORTED_SET, value.form, len(value), value.payload_bytes, value.image())
     if isinstance(value, List):
         return _collection(_LIST, value.form, len(value), max(value.packed_bytes, 0), value.image())
-    return NO_RECORD, b""
+    return NO_RECORD, b"", b""
 
 
-def _collection(kind: int, form: int, length: int, size: int, image: bytes) -> tuple[int, bytes]:
+def _collection(kind: int, form: int, length: int, size: int, image: bytes) -> tuple[int, bytes, bytes]:
     if not 0 < len(image) <= RECORD_BYTES_MAX or length > 0xFF or size > 0xFFFF:
-        return NO_RECORD, b""
-    return kind | form << _FORM_SHIFT, b"%b%b%b%b" % (BYTE[length], BYTE[size >> 8], BYTE[size & 255], image)
+        return NO_RECORD, b"", b""
+    return kind | form << _FORM_SHIFT, b"%b%b%b" % (BYTE[length], BYTE[size >> 8], BYTE[size & 255]), image
+
+
+def _is_string(tag: i64) -> bool:
+    return tag & _KIND_MASK == _STRING or tag & _KIND_MASK == _PINNED_STRING
+
+
+def payload_start(page: bytes, start: i64) -> i64:
+    return body_start(page, start) + (0 if _is_string(page[start]) else _PREFIX_BYTES)
+
+
+def payload_bytes(page: bytes, start: i64, end: i64) -> i64:
+    """Returns the expanded size of the payload in the record between two offsets."""
+    at = payload_start(page, start)
+    return expanded_bytes(page, at) if i64(page[start]) & IS_COMPRESSED else end - at
 
 
 def decode(record: bytes, compressor: Compressor, as_copy: bool) -> Value:
     """Returns the value of a record. A copy is marked, so that `Database.will_change` refuses it."""
-    tag, body = i64(record[0]), record[body_start(record, 0) :]
+    tag, start = i64(record[0]), payload_start(record, 0)
+    payload = record[start:]
     if tag & IS_COMPRESSED:
-        body = compressor.expand(body)
-    kind = tag & _KIND_MASK
-    if kind == _STRING:
-        return body
-    form, length, size = int(tag >> _FORM_SHIFT & _FORM_MASK), body[0], body[1] << 8 | body[2]
-    image = body[_PREFIX_BYTES:]
+        payload = compressor.expand(payload)
+    if _is_string(tag):
+        return payload
+    kind, at = tag & _KIND_MASK, start - _PREFIX_BYTES
+    form, length, size = int((tag & FORM_BITS) >> _FORM_SHIFT), record[at], record[at + 1] << 8 | record[at + 2]
     if kind == _HASH:
-        return Hash.from_image(image, length, size, form, as_copy)
+        return Hash.from_image(payload, length, size, form, as_copy)
     if kind == _SET:
-        return Set.from_image(image, length, size, form, as_copy)
+        return Set.from_image(payload, length, size, form, as_copy)
     if kind == _SORTED_SET:
-        return SortedSet.from_image(image, length, size, form, as_copy)
-    return List.from_image(image, length, size, form, as_copy)
+        return SortedSet.from_image(payload, length, size, form, as_copy)
+    return List.from_image(payload, length, size, form, as_copy)
+
+
+def memory_at(page: bytes, start: i64, end: i64) -> i64:
+    """Returns the `memory_bytes` of the value in the record between two offsets."""
+    tag, size = i64(page[start]), payload_bytes(page, start, end)
+    if _is_string(tag):
+        return STRING_BYTES + size
+    if tag & _KIND_MASK == _LIST:  # its first byte is the number of elements
+        return i64(list_bytes(size - 1, page[body_start(page, start)]))
+    return PACKED_BYTES + size
+
+
+def is_droppable_at(page: bytes, start: i64, size: i64) -> bool:
+    """Returns `is_droppable` for a record's value, given its memory."""
+    kind = i64(page[start]) & _KIND_MASK
+    if kind == _PINNED_STRING:
+        return False
+    return size >= VALUE_BYTES_MIN + (PACKED_BYTES if _HASH <= kind <= _SORTED_SET else STRING_BYTES)
 
 
 def kind_at(page: bytes, start: int) -> type:

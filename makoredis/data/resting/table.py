@@ -127,16 +127,21 @@ class PageTable:
             while end < len(records) and not _is_full(end - first, size + len(records[end])):
                 size += ENTRY_BYTES + len(records[end])
                 end += 1
-            slot = self._slots.get(number)
-            if slot is None:
-                slot = self._slots[number] = SlotPages()
-            else:
-                slot.starts += hashes[first].to_bytes(_START_BYTES, "little")
-                slot.pages.append(EMPTY)
-            self._put(number, slot, len(slot.pages) - 1, pages.new_page(hashes[first:end], records[first:end]))
-            for at in range(first, end):
-                self._count(slot, records[at][0], 1)
+            self.append(number, hashes[first], pages.new_page(hashes[first:end], records[first:end]))
+            self.deadline_count += len([at for at in range(first, end) if records[at][0] & HAS_DEADLINE])
             first = end
+
+    def append(self, number: int, low: int, page: bytes) -> None:
+        """Adds a page whose CRC-32s begin at `low`, which is at least `first_free`. The caller counts its deadlines."""
+        slot = self._slots.get(number)
+        if slot is None:
+            slot = self._slots[number] = SlotPages()
+        else:
+            slot.starts += low.to_bytes(_START_BYTES, "little")
+            slot.pages.append(EMPTY)
+        self._put(number, slot, len(slot.pages) - 1, page)
+        slot.count += page[0]
+        self.count += page[0]
 
     def _count(self, slot: SlotPages, tag: int, change: int) -> None:
         slot.count += change

@@ -1,4 +1,4 @@
-"""The index of a packed hash, set or sorted set. It is in memory only, behind the entries (docs/adr/0176).
+"""The index of a packed hash, set or sorted set. It is behind the entries (docs/adr/0176).
 
 An *item* is `width` entries, of which the first is its name. The index has two columns:
 
@@ -7,6 +7,8 @@ An *item* is `width` entries, of which the first is its name. The index has two 
 
 A search finds a mark at the speed of C, and walks from the start before it. So it visits a few dozen entries.
 In a set, the mark of an integer or a short string takes the place of its last byte, so the index adds under a tenth.
+
+This is a file format, with the lengths from which there is an index, because pages store it (`makoredis.data.resting`).
 """
 
 from typing import Any, Final

@@ -284,7 +284,7 @@ def _used_ms(checkpointer: ShardCheckpointer, database: Database, key: bytes) ->
     """When a key was last used. A follower knows only of its writes."""
     written = checkpointer.state().written
     written_ts = written.of(database.id, key)
-    return max(database.known_use(key), written_ts // 1000 if written_ts > written.floor else 0)
+    return max(database.uses.last_ms(key), written_ts // 1000 if written_ts > written.floor else 0)
 
 
 def _keys_in_memory(database: Database) -> Iterator[list[bytes]]:

@@ -131,10 +131,6 @@ class Eviction:
         self.cold.configure(table["cold-values"], self.limit)
         self._samples = table.integer("maxmemory-samples")
         self._seconds_max = time_limit_seconds(table.integer("maxmemory-eviction-tenacity"))
-        ranks = self.limit > 0 and self._policy is not None and self._policy.order in (Order.USE, Order.FREQUENCY)
-        for space in self.node.spaces():
-            for database in space.distinct():
-                database.ranks_uses = ranks
         self.client_limit.configure(table["maxmemory-clients"], self.limit)
         self._keys_run = UNLIMITED  # what was there before a new limit is the job's
         self._shares_until = 0.0
@@ -264,7 +260,7 @@ class Eviction:
         keys = self.data_bytes()[0]
         if not has_more or keys <= self.limit:
             return keys
-        self._goes_on, self._debt, self._skips_until = True, DEBT_MAX, 0.0
+        self._goes_on, self._debt, self._skips_until, self._keys_run = True, DEBT_MAX, 0.0, keys
         self._job.wake()
         return -1
 
@@ -386,6 +382,9 @@ class Eviction:
         """Updates what changes slowly."""
         self._follow_leaderships()
         self._limit_commands()
+        led = [each.participant.space for each in self._of_shards.values()]
+        for space in self.node.spaces():
+            space.note_time(self.clock.now_ms, space in led)
         self.packer.tick()
         if self.limit:
             self._count_indexes()

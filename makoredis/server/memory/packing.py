@@ -44,6 +44,7 @@ class Packer:
         self._job: Job | None = None
         self._has_packed_fresh = False
         self._debt = 0.0
+        self._dictionaries: set[bytes] = set()
 
     def _packing(self) -> list[tuple[Database, RestingKeys]]:
         databases = [database for space in self._node.spaces() for database in space.packing()]
@@ -66,19 +67,21 @@ class Packer:
             self._begin()
         self._changed_ms = self._changed_ms if looked == self._looked else self._clock.steady_ms
         self._looked, self._config.compresses = looked, self._node.levels.active >= DICTIONARIES
-        for database, resting in self._packing():
-            resting.since_ms = resting.since_ms or self._clock.now_ms
-            if len(database.touched) > database.touched_max:  # waking a key notes its use, also on a follower
-                database.forget_oldest_uses(self._clock.now_ms)
-            if resting.compressor.is_new and self._config.maxmemory_bytes:
-                self._save_dictionary(resting)
+        self._save_dictionaries()
         if self._job is None and self._step():
             self._job = self._node.jobs.start("packing", self._steps(), lambda: self._debt)
 
-    def _save_dictionary(self, resting: RestingKeys) -> None:
-        """Requests a checkpoint. With another dictionary, the keys might not fit into the limit after a start."""
-        resting.compressor.is_new = False
-        if self._node.durability is not Durability.MEMORY:
+    def _save_dictionaries(self) -> None:
+        """Requests a checkpoint when a dictionary has gone, so that it leaves the disk too.
+
+        A new one is saved under `maxmemory`, because with another one the keys might not fit after a start.
+        """
+        found = {each.compressor.dictionary for _, each in self._packing()} - {b""}
+        is_due = not found.issuperset(self._dictionaries)
+        for _, each in self._packing() if self._config.maxmemory_bytes else ():
+            is_due, each.compressor.is_new = is_due or each.compressor.is_new, False
+        self._dictionaries = found
+        if is_due and self._node.durability is not Durability.MEMORY:
             self._node.keepers.request()
 
     def _begin(self) -> None:
@@ -96,7 +99,7 @@ class Packer:
         while self._step():
             yield None
         for database, _ in self._packing() if self._has_packed_fresh else ():
-            yield from database.shrink(self._clock.now_ms)
+            yield from database.shrink()
         self._job, self._has_packed_fresh = None, False
 
     def _is_idle(self) -> bool:

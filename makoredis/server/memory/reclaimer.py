@@ -306,7 +306,7 @@ class Reclaimer:
     def _shrink(self, shrunk: list[bool]) -> Steps:
         for space in self.node.spaces():
             for database in space.distinct():
-                yield from database.shrink(self.clock.now_ms)
+                yield from database.shrink()
         shrunk.append(True)
 
     def _compact(self, growth_min: float) -> Generator[None, None, bool]:

@@ -55,10 +55,10 @@ def _rows(keeper: ShardCheckpointer) -> Iterator[Row]:
     for db, database in space.used_by_number():
         first = 0
         while first <= POSITION_MAX:
-            found = blocks.cut(database, first, POSITION_MAX)
-            if found.keys:
-                head = Head(first, found.last, len(found.keys), len(found.others))
-                yield block_row(db, head, 0, blocks.capture(database, found, {}).encode())
+            found = blocks.cut(database, first, POSITION_MAX, keeps_pages=space.config.compresses)
+            encoded, key_count = blocks.encode_stored(database, found, {})
+            if key_count:
+                yield block_row(db, Head(first, found.last, key_count, len(found.others)), 0, encoded)
             for rows in capture.together([(space.stored_ids.of(database.id), key) for key in found.others]):
                 if isinstance(rows, tuple):
                     long = cast(LongRow, rows)

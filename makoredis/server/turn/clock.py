@@ -53,8 +53,8 @@ class TurnClock:
             now_us = self._checked_us = self._node.clocks.trusted_us(now_us, self.uptime)
             if step := round(now_us / 1e6 - self.steady - self.stepped_seconds):
                 self.stepped_seconds += step
-                for database in [each for space in self._node.spaces() for each in space.distinct()]:
-                    database.shift_uses(1000 * step)
+                for space in self._node.spaces():
+                    space.shift_uses(1000 * step)
         self.now = now_us / 1e6
         self.now_ms = now_us // 1000
         self.wall_us = now_us

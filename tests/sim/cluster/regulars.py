@@ -81,7 +81,7 @@ LOWERED = {
     "write_times.WRITES_MAX": (20,),
     "write_times.WATCHED_BYTES_MAX": (5000,),
     "rules._TRIMMED_MIN": (4,),
-    "database.TOUCHED_MIN": (8,),
+    "uses.RECENT_SPARE": (8,),
     "sizes.LARGE_LENGTH": (3, 3, LARGE_LENGTH),
     "parts.PART_LENGTH": (4,),
     "paging.SHARED_BYTES_MIN": (300,),

@@ -9,7 +9,6 @@ from makoredis.commands import bits, comparisons, databases, expiry, keys, lists
 from makoredis.commands.registry import load
 from makoredis.data import events
 from makoredis.data.access import Access
-from makoredis.data.database import TOUCHED_MAX
 from makoredis.data.effects import Delete, SetDeadline, SetRange, SetString
 from makoredis.data.keyspace import Keyspace
 from resp.replies import OK
@@ -156,13 +155,12 @@ def test_idle_time_counts_from_the_last_use(access: Access) -> None:
 
 def test_idle_times_are_bounded_in_memory_and_never_too_short(access: Access) -> None:
     strings.set_(access, b"first", b"v")
-    for number in range(2 * TOUCHED_MAX + 10):
+    for number in range(2000):
         access.get(b"%d" % number)
-        if number == TOUCHED_MAX:
-            access.now_ms += 60_000
+        access.now_ms += 30
     access.now_ms += 1000
     database = access.database
-    assert len(database.touched) <= TOUCHED_MAX
+    assert len(database.uses.recent) < 200
     assert objects.object_idletime(access, b"first") == 61
 
 

@@ -1,13 +1,13 @@
 """Memory, estimates and counters stay within their bounds, whatever a key's history or content."""
 
 import tracemalloc
-from random import Random
 
 import pytest
 
 from makoredis.data import deadline_schedule, hyperloglog, hyperloglog_sparse
 from makoredis.data.keyspace import Database
-from makoredis.data.uses import USE_COUNT_MAX, UseCounts
+from makoredis.data.uses import USE_COUNT_MAX
+from tests.unit.data.test_uses import counting
 
 
 @pytest.mark.parametrize("repeated_count", [1, 7, 200])
@@ -41,7 +41,7 @@ def test_an_estimate_fits_into_an_integer_reply(register):
 
 
 def test_a_use_at_an_earlier_time_does_not_overflow_the_counter():
-    uses = UseCounts(Random(1))
-    uses.put(b"key", 1000, USE_COUNT_MAX)
-    uses[b"key"] = 999
-    assert uses.count(b"key", 1000) == USE_COUNT_MAX
+    database = counting()
+    database.note_use(b"key", 1000, 0, USE_COUNT_MAX)
+    database.note_use_now(b"key", 999)
+    assert database.use_count(b"key", 1000) == USE_COUNT_MAX

@@ -7,11 +7,9 @@ from random import Random
 import pytest
 
 from makoredis.data.access import Access
-from makoredis.data.database import TOUCHED_MAX
 from makoredis.data.effects import Delete, FlushDatabase
 from makoredis.data.eviction import POLICIES, Chooser
-from makoredis.data.keyspace import Database, Keyspace
-from makoredis.data.uses import UseCounts
+from makoredis.data.keyspace import Keyspace
 
 SAMPLES = 5
 DAY_MS = 86_400_000
@@ -134,49 +132,27 @@ def test_samples_are_different_keys() -> None:
     assert sorted(keyspace(4).by_id[0].sample(Random(1), 10)) == [b"key:%d" % number for number in range(4)]
 
 
-def test_more_uses_are_remembered_while_they_decide() -> None:
-    database = Database(0)
-    database.ranks_uses = True
-    database.size = 8 * TOUCHED_MAX
-    database.touched = dict.fromkeys(map(str, range(TOUCHED_MAX + 1)), 5)  # type: ignore[arg-type]
-    database.forget_oldest_uses(6)
-    assert len(database.touched) == TOUCHED_MAX + 1 and database.touched_max == 2 * TOUCHED_MAX
-    database.ranks_uses = False
-    database.forget_oldest_uses(6)
-    assert not database.touched and database.touched_max == TOUCHED_MAX
-
-
 def test_counting_goes_on_after_everything_was_emptied() -> None:
     space = keyspace(1)
     space.by_id[0].count_uses(Random(1))
     space.by_id[0].note_use(b"key:0", 0, 0, 99)
     undo = FlushDatabase(0).apply(space)
-    assert isinstance(space.by_id[0].touched, UseCounts) and space.by_id[0].use_count(b"key:0", 0) == 0
+    assert space.by_id[0].uses.rng is not None and space.by_id[0].use_count(b"key:0", 0) == 0
     undo.apply(space)
     assert space.by_id[0].use_count(b"key:0", 0) == 99
 
 
-def test_counters_outlast_a_generation() -> None:
-    database = keyspace(1).by_id[0]
-    database.count_uses(Random(1))
-    database.note_use(b"key:0", 0, 0, 200)
-    database.touched_max = 0
-    database.touched.update({b"other %d" % number: 0 for number in range(TOUCHED_MAX)})
-    database.forget_oldest_uses(0)
-    database.touched[b"key:0"] = 0
-    assert database.use_count(b"key:0", 0) >= 200
-
-
-def test_hot_keys_outlast_a_scan_of_any_length() -> None:
+def test_hot_keys_outlast_a_scan_of_any_length(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("makoredis.data.uses.RECENT_MAX", 1000)
     space = keyspace(100)
     database = space.by_id[0]
     database.count_uses(Random(1))
     for number in range(2000):
         database.note_use_now(b"key:%d" % (number % 100), 1)
-    for number in range(3 * TOUCHED_MAX):
+    for number in range(3000):
         database.put(b"scan:%d" % number, b"x")
         database.note_use_now(b"scan:%d" % number, 2)
-    assert not database.known_use(b"key:0"), "its generation is gone"
+    assert b"key:0" not in database.uses.recent
     assert min(database.use_count(b"key:%d" % number, 2) for number in range(100)) > database.use_count(b"scan:0", 2)
 
 

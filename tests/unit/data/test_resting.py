@@ -306,7 +306,7 @@ def test_idle_times_outlast_resting_and_waking():
         idle = [run(space, "OBJECT", "IDLETIME", number, now_ms=NOW_MS + 600_000) for number in range(100)]
         assert idle == [100 if number == 10 else 600 - number for number in range(100)]
         rest(database, now_ms=NOW_MS + 10**6)
-    assert not database.touched
+    assert not database.uses.recent
 
 
 def test_use_counts_outlast_resting_but_not_deletion():

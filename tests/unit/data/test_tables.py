@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from makoredis.data.database import TOUCHED_MIN
 from makoredis.data.deadlines import Deadlines
 from makoredis.data.keyspace import Database
+from makoredis.data.uses import RECENT_SPARE
 from makoredis.data.values import Hash, Set, SortedSet
 
 NAMES = [b"%d" % number for number in range(20_000)]
@@ -52,11 +52,11 @@ def test_a_hash_keeps_its_order_when_it_shrinks() -> None:
 def test_uses_of_missing_keys_are_forgotten_and_those_of_others_are_not() -> None:
     database = Database(0)
     database.put(b"there", b"")
-    database.note_use_now(b"there", 1)
-    for now_ms, name in enumerate(NAMES, 2):
+    database.note_use_now(b"there", 8)
+    for now_ms, name in enumerate(NAMES, 9):
         database.note_use_now(name, now_ms)
-        assert name in database.touched, "it may be about to be written"
-    assert len(database.touched) <= TOUCHED_MIN and database.known_use(b"there") == 1
+        assert name in database.uses.recent, "it may be about to be written"
+    assert len(database.uses.recent) <= RECENT_SPARE + 1 and database.uses.last_ms(b"there") == 8
 
 
 def test_a_database_frees_the_deadlines_of_deleted_keys() -> None:
@@ -66,7 +66,7 @@ def test_a_database_frees_the_deadlines_of_deleted_keys() -> None:
         database.set_deadline(name, 1000 + int(name))
     for name in set(NAMES) - set(KEPT):
         database.remove(name)
-    list(database.shrink(1))
+    list(database.shrink())
     assert sum(map(sys.getsizeof, database._expires.tables())) < 2000 and len(database._schedule) == len(KEPT)
     assert database.take_due(1 << 40, 100) == KEPT
 
@@ -79,7 +79,7 @@ def test_a_database_may_change_between_the_steps_of_shrinking() -> None:
     for name in set(NAMES) - set(KEPT):
         database.remove(name)
     added = []
-    for number, _ in enumerate(database.shrink(1)):
+    for number, _ in enumerate(database.shrink()):
         if number < 500:
             added.append(b"new%03d" % number)
             database.put(added[-1], b"")

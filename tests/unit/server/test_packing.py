@@ -6,7 +6,6 @@ from types import SimpleNamespace
 import pytest
 
 from makoredis.base.levels import LEVEL_MAX
-from makoredis.data import database as databases
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
 from makoredis.data.effects import Delete, SetString
@@ -51,7 +50,7 @@ def test_a_follower_notes_no_use_of_the_packed_keys_that_it_deletes():
     space, _, _ = lfu_follower()
     for key in KEYS:
         Delete(0, key).apply(space)
-    assert len(space.by_id[0].touched) == 0
+    assert len(space.by_id[0].uses.recent) == 0
 
 
 def test_a_follower_forgets_the_uses_of_keys_that_it_has_changed_and_deleted():
@@ -61,20 +60,22 @@ def test_a_follower_forgets_the_uses_of_keys_that_it_has_changed_and_deleted():
         Delete(0, key).apply(space)
     clock.now_ms += 100
     pack(packer)
-    assert len(space.by_id[0].touched) <= databases.TOUCHED_MIN
+    assert not space.by_id[0].uses.recent
 
 
 def test_keys_that_were_not_used_since_the_start_stay_the_idlest_when_packing_begins():
     space, packer, clock = node_with([b"unused", b"first", b"second"])
     database = space.by_id[0]
+    space.note_time(NOW_MS - 60_000, True)
     database.note_use_now(b"first", NOW_MS - 60_000)
     database.note_use_now(b"second", NOW_MS - 8000)
     pack(packer)
+    space.note_time(NOW_MS, False)
     SetString(0, b"replicated", b"value").apply(space)
     clock.now_ms += 8000
     pack(packer)
     assert packer.packed_count() == 4
-    assert sorted(database.keys(), key=database.known_use) == [b"unused", b"first", b"second", b"replicated"]
+    assert sorted(database.keys(), key=database.uses.last_ms) == [b"unused", b"first", b"second", b"replicated"]
     assert database.last_use(b"unused", clock.now_ms) == NOW_MS - 60_000
 
 

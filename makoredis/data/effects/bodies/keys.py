@@ -18,7 +18,7 @@ _DEADLINE_MS_MAX: Final = 2**63 - 1
 def delete(effect: Delete, space: Keyspace) -> Undo:
     database = space.by_id[effect.db]
     if space.config.counts_uses:
-        database.reset_use_count(effect.key)
+        database.uses.reset_count(effect.key)
     return remove_key(database, effect.key)
 
 
