@@ -2,6 +2,8 @@
 
 import re
 import signal
+import subprocess
+import sys
 import threading
 from contextlib import contextmanager, suppress
 
@@ -114,3 +116,46 @@ def test_a_redis_without_sentinels_is_cut_over_if_the_tool_may(new_server, tmp_p
             assert tool.wait(60) == 0, log.read_text()
         assert acknowledged == [*map(int, target.client().lrange("ledger", 0, -1))]
         assert old.client(old.master).info()["role"] == "slave"
+
+
+KILLED_AT = """
+import os, signal, sys
+from makoredis.admin.from_redis import follow
+step, tool = follow.{0}, os.getpid()
+follow.{0} = lambda *a, **k: os.killpg(0, signal.SIGKILL) if os.getpid() == tool else step(*a, **k)
+follow.main(sys.argv[1:])
+"""
+
+
+@pytest.mark.parametrize("step", ["Cutover.demote", "Claim.end", "Sentinels.switch"])
+def test_after_a_kill_one_side_takes_the_writes(new_server, tmp_path, step):
+    target, is_committed = new_server().start(), step == "Sentinels.switch"
+    with Deployment(tmp_path / "old", sentinels=1) as old:
+        source, sentinel = old.client(old.master), Sentinel([("127.0.0.1", old.sentinels[0])])
+        source.set("before", 1)
+        words = [f"127.0.0.1:{old.sentinels[0]}", "--master-name", "m", "--port", str(target.port)]
+        command = [sys.executable, "-c", KILLED_AT.format(step), *words]
+        options = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "start_new_session": True}
+        with subprocess.Popen([*command, "--folder", tmp_path], text=True, **options) as tool:
+            assert any("replicating" in line for line in tool.stdout)
+            tool.send_signal(signal.SIGINT)
+            output = tool.communicate(timeout=60)[0]
+        assert tool.returncode == -signal.SIGKILL and "killed during the cut-over" in output
+        assert sentinel.discover_master("m")[1] == (target.port if is_committed else old.master)
+        assert down_after(old) == {500} and source.info()["role"] == ("slave" if is_committed else "master")
+        client = sentinel.master_for("m", socket_timeout=5)
+        assert client.set("after", 1) and client.get("before") == b"1"
+
+
+@pytest.mark.parametrize("rules", ["+config", "-config"])
+def test_a_redis_that_would_take_writes_as_a_replica_is_refused(new_server, tmp_path, rules):
+    target, log = new_server().start(), tmp_path / "log"
+    with Deployment(tmp_path / "old", replicas=0, sentinels=0) as old:
+        source = old.client(old.master)
+        source.config_set("replica-read-only", "no")
+        source.execute_command("ACL SETUSER default", rules)
+        with following(source, target, log, "--cut-over") as tool:
+            if rules == "-config":
+                tool.send_signal(signal.SIGINT)
+            assert tool.wait(60) == 1 and "replica-read-only yes" in log.read_text()
+        assert source.info()["role"] == "master" and source.set("key", 1)

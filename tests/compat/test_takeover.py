@@ -6,6 +6,7 @@ import signal
 import socket
 import socketserver
 from contextlib import closing, suppress
+from itertools import count
 from threading import Thread
 from types import SimpleNamespace
 
@@ -253,6 +254,24 @@ def test_ctrl_c_finishes_nothing_beside_a_writer(real, target, log):
         wait_for(lambda: real.incr("orders") and process.poll() is not None, "the tool has ended")
         assert process.wait(60) == 1 and "still takes writes" in log.read_text()
     assert "has failed" in reasons(target)[0]
+
+
+@pytest.mark.parametrize("words", ["DEL plain:{}", "UNLINK timed:{}", "HDEL hash {}"])
+def test_ctrl_c_finishes_nothing_beside_a_client_that_deletes(real, target, log, words):
+    script = "redis.call('SET', 'plain:' .. i, 1) redis.call('SETEX', 'timed:' .. i, 900, 1)"
+    real.eval(f"for i = 0, 2000 do {script} redis.call('HSET', 'hash', i, 1) end", 0)
+    numbers = count()
+    with following(real, target, log) as process:
+        process.send_signal(signal.SIGINT)
+        wait_for(lambda: real.execute_command(words.format(next(numbers))) and process.poll() is not None, "it ends")
+        assert process.wait(60) == 1 and "still takes writes" in log.read_text()
+
+
+def test_keys_that_expire_are_no_writes(real, target, log):
+    real.eval("for i = 1, 500 do redis.call('PSETEX', i, 20 * i, 1) end", 0)
+    with following(real, target, log) as process:
+        process.send_signal(signal.SIGINT)
+        assert process.wait(60) == 0, log.read_text()
 
 
 def test_a_source_whose_auth_takes_no_user(real, target, log, monkeypatch):

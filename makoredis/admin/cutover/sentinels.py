@@ -17,7 +17,7 @@ from resp.replies import Error, Reply
 HELLO_CHANNEL = b"__sentinel__:hello"
 REPLY_SECONDS = 3.0
 HOLD_MS = 60_000
-"""During a cut-over, a master is down only after this time. If the tool is killed, failovers are slower but go on."""
+"""During a cut-over, a master is down only after this time. If the tool's machine dies, failovers are only slower."""
 SETTLE_SECONDS = 0.5
 """A Sentinel gets this time to hear from a master that was paused."""
 
@@ -67,12 +67,15 @@ class Sentinels:
         for place, facts in self._members.items():
             self._set_down_after(place, facts["down-after-milliseconds"].encode())
 
+    def plan_hold(self) -> None:
+        """Notes the settings that `hold` replaces and `let_go` restores."""
+        present = {place: facts["down-after-milliseconds"] for place, facts in self._members.items()}
+        self._down_after = {place: value.encode() for place, value in present.items() if int(value) < HOLD_MS}
+
     def hold(self) -> None:
         """Keeps them from failing over. A paused master does not answer them, since their PUBLISH waits."""
-        for place, facts in self._members.items():
-            if int(present := facts["down-after-milliseconds"]) < HOLD_MS:
-                self._down_after[place] = present.encode()
-                self._set_down_after(place, b"%d" % HOLD_MS)
+        for place in self._down_after:
+            self._set_down_after(place, b"%d" % HOLD_MS)
 
     def let_go(self) -> list[str]:
         """Undoes `hold`. Returns what the operator has to do where that has failed."""

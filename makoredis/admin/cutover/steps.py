@@ -3,7 +3,8 @@
     hold the Sentinels ─▶ pause ─▶ (last writes) ─▶ demote ─▶ (the mark is cleared) ─▶ switch ─▶ disconnect clients
 
 Invariants:
-* the pause is a lease, so the source goes on by itself if the tool hangs or dies;
+* the pause is a lease, so the source goes on by itself if the tool hangs or its machine dies;
+* if the tool is killed, its `Guard` runs `undo` or `finish`;
 * until the target's mark is cleared, `undo` gives the source back to its clients. Afterwards nothing does;
 * no client is sent to the target before the source refuses writes for good.
 """
@@ -15,6 +16,7 @@ from dataclasses import replace
 from ipaddress import ip_address
 
 from makoredis.admin.common.wire import Address, Failed, Refused, Wire, Words, error_text, plain
+from makoredis.admin.cutover.guard import Guard, Stage
 from makoredis.admin.cutover.sentinels import REPLY_SECONDS, Sentinels
 from makoredis.admin.from_redis.replica_feed import info_fields, info_of
 from makoredis.admin.loader.target import Target, as_dict
@@ -44,6 +46,7 @@ class Cutover:
         self._undoing: list[Words] = []
         self._replicas: list[Address] = []
         self._new_master = ("", 0)
+        self._guard: Guard | None = None
 
     def check(self) -> None:
         """Proves that every step is allowed. It changes nothing."""
@@ -73,11 +76,20 @@ class Cutover:
             raise Failed(
                 f"{self._source.place} refuses a cut-over ({error}), which needs {needs}; {otherwise}"
             ) from None
+        with suppress(Refused):  # `demote` checks it for a user without CONFIG
+            self._check_read_only(plain(self._ask([(b"CONFIG", b"GET", b"replica-read-only")]))[0][-1:] != ["no"])
+
+    def _check_read_only(self, is_read_only: bool) -> None:
+        if not is_read_only:
+            remedy = "run `CONFIG SET replica-read-only yes` there"
+            raise Failed(f"{self._source.place} would go on taking writes after the cut-over; {remedy}")
 
     def _find_new_master(self) -> tuple[str, int]:
         """Returns the target's address in the form that the Sentinels use for the source."""
         if self._source.tls is not None and self._target.address.tls is None:
             raise Failed("the source's clients use TLS, so name the target's TLS port, with --tls")
+        if self._source.tls is None and self._target.address.tls is not None:
+            raise Failed("the source's clients do not use TLS, so name the target's plain port, without --tls")
         facts = as_dict(plain(self._target.ask(b"SENTINEL", b"MASTERS"))[0])
         host, port = facts["ip"], int(facts["port"])
         if not port:
@@ -103,9 +115,32 @@ class Cutover:
     def pause(self) -> None:
         """Stops failovers, and then writes."""
         if self._sentinels is not None:
-            self._sentinels.hold()
+            self._sentinels.plan_hold()
         self._undoing, self._began = [_UNPAUSE], monotonic()
+        self._guard = Guard(self._end_for_tool)
+        if self._sentinels is not None:
+            self._sentinels.hold()
+        self._began = monotonic()
         self.renew()
+
+    def _end_for_tool(self, stage: Stage) -> str:
+        """Runs in the guard, which has the state from before the pause."""
+        self._target.close()
+        if stage is Stage.DEMOTED:
+            self._undoing = [_PROMOTE, _UNPAUSE]
+        try:
+            return self.finish() if stage is Stage.COMMITTED else self.undo()
+        except Failed as error:
+            return str(error)
+
+    def _reach(self, stage: Stage) -> None:
+        if self._guard is not None:
+            self._guard.reach(stage)
+
+    def close(self) -> None:
+        """Dismisses the guard, after `finish` or `undo`."""
+        if self._guard is not None:
+            self._guard.dismiss()
 
     def renew(self) -> None:
         """Extends the pause, if that is due."""
@@ -120,7 +155,10 @@ class Cutover:
         if info_of(self._source, REPLY_SECONDS).get("role") != "master":
             raise Failed(f"{self._source.place} is no longer a master")
         self._undoing = [_PROMOTE, _UNPAUSE]
-        return info_fields(self._ask([(b"INFO", b"replication"), _DEMOTE])[0])
+        self._reach(Stage.DEMOTED)
+        before, _, after = self._ask([(b"INFO", b"replication"), _DEMOTE, (b"INFO", b"replication")])
+        self._check_read_only(info_fields(after).get("slave_read_only") != "0")
+        return info_fields(before)
 
     def undo(self) -> str:
         """Lets the old deployment go on. Returns what the operator has to know."""
@@ -137,6 +175,7 @@ class Cutover:
 
     def finish(self) -> str:
         """Sends the clients away. Returns what was done. Raises: Failed with what is left for the operator."""
+        self._reach(Stage.COMMITTED)
         sentinels, remedies = self._sentinels, list[str]()
         if sentinels is not None:
             remedies += sentinels.switch(*self._new_master)

@@ -15,6 +15,7 @@ import tempfile
 import time
 from contextlib import closing, suppress
 from dataclasses import replace
+from math import inf
 from pathlib import Path
 from types import FrameType
 
@@ -43,12 +44,14 @@ QUIET_SECONDS = 1.0
 """After Ctrl-C, the source is watched for at least this time, and must take no write."""
 LAG_SECONDS_MAX = 0.2
 """A cut-over pauses the source only after a catch-up that took no longer than this."""
+LAG_SECONDS_REPORTED = 2.0
+"""The operator is told of a lag above this that grows."""
 HELD_KEYS_MAX = 2000
 """A cut-over releases deadlines ahead of its pause, until no more are left, or a round no longer halves them."""
 HORIZON_SECONDS, HORIZON_READINGS = 20, 10
 """A round of early releases leaves the cut-over so many seconds, and itself the time for so many readings."""
-_WITHOUT_WRITERS = frozenset(b"PING REPLCONF SELECT MULTI EXEC DEL UNLINK HDEL PUBLISH SPUBLISH SCRIPT".split())
-"""A Redis sends these commands although no client changes its data, because keys and fields expire."""
+CLOCK_SLACK_MS = 1000
+"""A deletion counts as an expiry this long before the deadline, because a replayed relative deadline is late."""
 
 
 def main(arguments: list[str]) -> int:
@@ -157,8 +160,6 @@ class Follower:
         """While true, a signal asks for an orderly end; at any other time it interrupts."""
         self._signal = 0
         """This is the signal that has ended the following."""
-        self._has_writers = False
-        """A client of the source has written since this flag was cleared."""
         self._sentinels: Sentinels | None = None
         self._cutover: Cutover | None = None
         self._copies_users = False
@@ -199,6 +200,8 @@ class Follower:
         else:
             return text if self._cutover is None else f"{text}; {self._cutover.finish()}"
         finally:
+            if self._cutover is not None:
+                self._cutover.close()
             self._progress.end()
             self._replay.target.close()
 
@@ -243,7 +246,8 @@ class Follower:
         if self._signal != signal.SIGINT:
             raise self._incomplete(f"stopped by {signal.Signals(self._signal).name}; only Ctrl-C finishes a takeover")
         self._catch_up()
-        self._has_writers, quiet_at = False, monotonic() + QUIET_SECONDS
+        self._watch_writers()
+        quiet_at = monotonic() + QUIET_SECONDS
         self._claim.check(at_once=True)
         if self._replay.has_dropped_items:
             cause = "a cuckoo filter had no room for an item; the target's cf-max-expansions may be too low"
@@ -296,7 +300,7 @@ class Follower:
         self._close_in()
         cutover.pause()
         self._catch_up()
-        self._has_writers = False
+        self._watch_writers()
         if self._target_ms() >= held.horizon_ms:
             raise Failed("the target has slowed down during the cut-over, so keys may have expired there too early")
         if self._replay.has_dropped_items != had_dropped_items:
@@ -308,15 +312,23 @@ class Follower:
         info = cutover.demote()
         if info["master_replid"] == self._feed.history:
             self._apply_up_to(int(info["master_repl_offset"]))
-        if self._has_writers or info["master_replid"] != self._feed.history:
+        if self._replay.has_writers or info["master_replid"] != self._feed.history:
             raise Failed(f"{self._name} took writes during the cut-over, because its pause had ended")
+
+    def _watch_writers(self) -> None:
+        stated_us = info_of(self._source).get("server_time_usec")  # Redis has it since 6.2
+        ahead_ms = CLOCK_SLACK_MS + int(stated_us or time.time_ns() // 1000) // 1000 - round(1000 * monotonic())
+        self._replay.watch_writers(lambda: ahead_ms + round(1000 * monotonic()))
 
     def _close_in(self) -> None:
         """Catches up again and again, until little is written meanwhile."""
-        began = -LAG_SECONDS_MAX
-        while monotonic() - began >= LAG_SECONDS_MAX:
-            began = monotonic()
+        seconds = inf
+        while seconds >= LAG_SECONDS_MAX:
+            began, before = monotonic(), seconds
             self._catch_up()
+            if (seconds := monotonic() - began) > max(before, LAG_SECONDS_REPORTED):
+                cause = f"{self._name} takes writes faster than the target, which is {seconds:.0f} s behind"
+                write_quietly(sys.stderr, f"makoredis: the cut-over waits for a lower load, because {cause}\n")
 
     def _apply_received(self) -> None:
         self._apply_up_to(self._feed.received)
@@ -334,7 +346,6 @@ class Follower:
             each[1:2] == [HELLO_CHANNEL] and each[0].upper() == b"PUBLISH" for each in requests
         ):
             raise watched(self._source)
-        self._has_writers = self._has_writers or any(each[0].upper() not in _WITHOUT_WRITERS for each in requests)
         self._replay.apply(requests)
         feed.applied += len(data)
         self._progress.show(0, f"{self._replay.writes:,} writes, {feed.received - feed.applied:,} bytes behind")
@@ -374,7 +385,7 @@ class Follower:
         """Raises Failed if a client of the source writes before a moment of the monotonic clock."""
         time.sleep(max(0.0, until - monotonic()))
         self._catch_up()
-        if self._has_writers:
+        if self._replay.has_writers:
             remedy = "stop them before Ctrl-C, for example with `CLIENT PAUSE 600000 WRITE` there"
             raise Failed(f"{self._name} still takes writes, so the takeover is not finished; {remedy}")
 

@@ -204,6 +204,18 @@ def field_deadlines(value: Value) -> dict[bytes, int]:
     return dict(value.deadlines.by_name) if isinstance(value, Hash) and value.deadlines is not None else {}
 
 
+def is_expiry(target: Target, db: int, request: Request, now_ms: int) -> bool:
+    """Returns whether a write deletes only keys or fields whose true deadlines have passed, or that are gone."""
+    if request[0] in (b"DEL", b"UNLINK"):
+        deadlines = plain(target.ask_all([(db, (b"PEXPIRETIME", key)) for key in request[1:]]))
+    elif request[0] == b"HDEL":
+        fields = b"FIELDS", b"%d" % len(request[2:]), *request[2:]
+        (deadlines,) = plain(target.ask_all([(db, (b"HPEXPIRETIME", request[1], *fields))]))
+    else:
+        return False
+    return all(each != -1 and released(each) <= now_ms for each in deadlines)
+
+
 def without_comparison(target: Target, db: int, request: Request) -> list[Request]:
     """Returns a held `HPEXPIREAT … GT` or `LT` as a command on the fields that truly meet its condition, if any do."""
     name, key, held_ms, condition, *rest = request

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from makoredis.admin.common.progress import write_quietly
 from makoredis.admin.common.wire import BATCH_BYTES, BATCH_KEYS, Address, Failed, error_text
-from makoredis.admin.from_redis.held_deadlines import HeldDeadlines, without_comparison
+from makoredis.admin.from_redis.held_deadlines import HeldDeadlines, is_expiry, without_comparison
 from makoredis.admin.from_redis.indexes import SourceIndexes
 from makoredis.admin.from_redis.libraries import SourceLibraries
 from makoredis.admin.from_redis.logged_forms import before_xsetid, client_form, is_duplicate
@@ -29,6 +29,7 @@ _OF_INDEXES = re.compile(rb"_?(FT\.(?!SUG).*)").fullmatch
 """Names of commands about indexes and dictionaries. Newer Redis put an underscore in front."""
 _WITHOUT_DATA = (b"PUBLISH", b"SPUBLISH", b"SCRIPT")
 """These commands change no data, so they are left out if the target refuses them."""
+_WITHOUT_WRITERS = (*_WITHOUT_DATA, b"SELECT", b"MULTI", b"EXEC")
 _ON_DATABASES = (b"FLUSHALL", b"FLUSHDB", b"SWAPDB")
 _CUCKOO_INSERTS = (b"CF.INSERT", b"CF.INSERTNX")
 _NO_LIBRARY = Error(b"ERR Library not found")
@@ -51,6 +52,9 @@ class Replay:
         """Commands that were applied."""
         self.has_dropped_items = False
         """A cuckoo filter had no room for an item. It may have had none on the source either."""
+        self.has_writers = False
+        """While `watch_writers` is in force, this is set by each write that is not due to an expiry."""
+        self._source_ms: Callable[[], int] | None = None
         self.target = Target(target)
         self.claim: Claim | None = None
         """A private server needs none."""
@@ -85,6 +89,10 @@ class Replay:
     def select(self, db: int) -> None:
         """Sets the database of writes that come before the next SELECT."""
         self._db = self._batch_db = db
+
+    def watch_writers(self, source_ms: Callable[[], int]) -> None:
+        """Has `has_writers` tell of the writes from now on. `source_ms` returns the time by the source's clock."""
+        self.has_writers, self._source_ms = False, source_ms
 
     def apply(self, requests: Iterable[Request]) -> None:
         """Raises: Failed if the server refuses one, Refused."""
@@ -165,6 +173,9 @@ class Replay:
     def _add(self, request: Request, *, is_in_transaction: bool) -> None:
         """Appends a write to the batch, in the form that the server takes. Raises: ValueError, IndexError."""
         name, claim = request[0], self.claim
+        if self._source_ms is not None and not self.has_writers and name not in _WITHOUT_WRITERS:
+            self._send_so_far(is_in_transaction=is_in_transaction)
+            self.has_writers = not is_expiry(self.target, self._db, request, self._source_ms())
         if name == b"SELECT":
             self._db = int(request[1])
             if self._db not in self._databases:
