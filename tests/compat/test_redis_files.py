@@ -224,6 +224,15 @@ def test_redis_refuses_its_outdated_append_only_file(configured, tmp_path, befor
         assert server.start().client().keys() == [b"new"]
 
 
+def test_a_rehearsal_leaves_the_directory_of_a_running_redis_alone(configured, tmp_path):
+    with real_server(tmp_path, appendonly="yes", appendfsync="always") as real:
+        real.set("order", 1)
+        manifest, server = (tmp_path / MANIFEST).read_bytes(), configured("appendonly yes")
+        assert "a running Redis writes" in server.start_refused()
+        assert (tmp_path / MANIFEST).read_bytes() == manifest
+    assert server.start().client().keys() == [b"order"]
+
+
 def test_a_copied_folder_has_no_other_data(configured, tmp_path):
     server, dump = configured().start(), tmp_path / "dump.rdb"
     assert server.client().set("key", 2) and server.stop() == 0

@@ -92,6 +92,8 @@ def load_redis_files(config: Config, settings: NodeSettings, progress: Callable[
     if config.redis_directory is None:
         return
     files, data = RedisFiles(config.redis_directory, config.table), Path(config.directory)
+    if written := files.open_append_only():
+        raise NotLoaded(f"a running Redis writes {written}. Stop it first, or rehearse with a copy of its directory")
     is_append_only = files.has_append_only() and (config.table["appendonly"] == "yes" or not files.dump.exists())
     if has_data(data):
         shutil.rmtree(data / STAGING, ignore_errors=True)

@@ -7,10 +7,13 @@ wrote: it may be the only one that this Redis can read.
 The append-only file is not written, so its manifest gets a last line that Redis refuses to start with.
 """
 
+import fcntl
+import glob
 import hashlib
 import json
 import os
 import shlex
+import signal
 import time
 from pathlib import Path
 
@@ -44,6 +47,11 @@ class RedisFiles:
         parts = [*self.append_directory.iterdir()] if self.append_directory.is_dir() else []
         return any(each.exists() and not _is_placeholder(each) for each in (*parts, self.single_append_file))
 
+    def open_append_only(self) -> Path | None:
+        """Returns the append-only file that a running Redis writes, if there is one."""
+        parts = self.append_directory.glob(f"{glob.escape(self.single_append_file.name)}.*.aof")
+        return next(filter(_is_being_written, [*parts, self.single_append_file]), None)
+
     def is_marked_outdated(self) -> bool:
         return self.manifest.exists() and self.manifest.read_bytes().endswith(OUTDATED)
 
@@ -64,6 +72,17 @@ class RedisFiles:
 
     def exist(self) -> bool:
         return self.dump.exists() or self.has_append_only()
+
+
+def _is_being_written(path: Path) -> bool:
+    """The kernel refuses a read lease on a file that is open for writing. It tells only the file's owner, and root."""
+    try:
+        with path.open("rb") as file:
+            fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)  # a broken lease's SIGIO would end the process
+            fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_RDLCK)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
 
 
 def _is_placeholder(path: Path) -> bool:
