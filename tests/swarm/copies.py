@@ -377,7 +377,7 @@ def standby(run, rng):
         yield
     node = run.any_node(rng)
     service.close()
-    steps = [(other, ["promote-standby"])]
+    steps = [(other, ["promote-standby", "--force"])]
     if rng.random() < 0.5:
         steps = [(to, ["switchover", "--from", f"127.0.0.1:{of.port}"]) for to, of in ((other, node), (node, other))]
     for at, words in steps:
@@ -385,7 +385,7 @@ def standby(run, rng):
             _disturb(rng.choice((run, site)), rng)
         tool = _change_role(run, rng, at, words)
         if is_refused := tool.status:
-            tool = _change_role(run, rng, at, ["promote-standby"])
+            tool = _change_role(run, rng, at, ["promote-standby", "--force"])
         for each in (site, run):
             each.await_calm()
             contents = each.insist(lambda each=each: read_all(each.any_node(rng), run.model.start_ms), "it is read")

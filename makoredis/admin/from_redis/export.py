@@ -84,6 +84,7 @@ def export_file(address: Address, path: Path, *, pauses: bool, seconds: float = 
     reply_seconds = max(seconds, PIECE_SECONDS_MIN)
     wire = Wire(address, reply_seconds)
     try:
+        _check_whole(wire)
         with (
             written_beside(path) as temporary,
             open_large(temporary) as file,
@@ -102,6 +103,13 @@ def export_file(address: Address, path: Path, *, pauses: bool, seconds: float = 
     if left_out:
         raise Failed(text + left_out_text(left_out))
     return text
+
+
+def _check_whole(wire: Wire) -> None:
+    """Raises Failed if an unfinished copy hides the keys, because an RDB file cannot carry its mark."""
+    (reply,) = wire.ask_all([(b"EXISTS", b"")])
+    if isinstance(reply, Error) and reply.code == b"LOADING":
+        raise Failed(f"nothing was exported: {error_text(reply)}")
 
 
 def _from_backup(

@@ -3,6 +3,7 @@
 import argparse
 import os
 from collections.abc import Callable
+from dataclasses import replace
 
 from makoredis.admin.common import arguments, tls_options
 from makoredis.admin.common.wire import Address, Outcome
@@ -15,16 +16,17 @@ def add_parsers(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
     switch = add("switchover", "promote the standby at --host without losing a write, and make its source the standby")
     source, place = "any node of the standby's source", arguments.host_and_port
     switch.add_argument("--from", dest="source", required=True, type=place, metavar="HOST:PORT", help=source)
-    user = "ACL user on the source; password: $REDISCLI_AUTH (default: the same login as at the standby)"
-    switch.add_argument("--source-user", help=user)
-    tls_options.add_options(switch, "source-")
     switch.add_argument("--users", action="store_true", help="copy the source's users first")
     stopped = "for a source at feature level 9: its nodes that are certainly not running; all others have to respond"
     switch.add_argument("--stopped", type=_ids, default=[], metavar="ID,ID", help=stopped)
     bound = "how much log each node keeps until the old source follows (default: 1gb)"
     switch.add_argument("--node-log-max", type=arguments.size, default=_NODE_LOG_MAX, metavar="BYTES", help=bound)
     promote = add("promote-standby", "let a standby take writes, and show up to when it has its source's")
-    promote.add_argument("--force", action="store_true", help="also if its copy is incomplete")
+    promote.add_argument("--force", action="store_true", help="also if its copy is incomplete, or its source runs")
+    user = "ACL user on the source; password: $REDISCLI_AUTH (default: the same login as at the standby)"
+    for parser in (switch, promote):
+        parser.add_argument("--source-user", help=user)
+        tls_options.add_options(parser, "source-")
 
 
 def _ids(text: str) -> list[int]:
@@ -38,11 +40,11 @@ def run(address: Address, options: argparse.Namespace) -> Outcome:
     from makoredis.admin.standby import promotion
     from makoredis.admin.standby.switchover import Options, Switchover
 
-    if options.command == "promote-standby":
-        return promotion.run(address, options.timeout, is_forced=options.force)
     user, password = options.source_user or address.user, os.environ.get("REDISCLI_AUTH", address.password)
-    host, port = options.source
-    source = Address(host, port, user, password, tls_options.tls_of(options, "source-") or address.tls)
+    login = replace(address, user=user, password=password, tls=tls_options.tls_of(options, "source-") or address.tls)
+    if options.command == "promote-standby":
+        return promotion.run(address, login, options.timeout, is_forced=options.force)
+    source = replace(login, host=options.source[0], port=options.source[1])
     wanted = Options(options.stopped, options.users, options.node_log_max, options.timeout, follow_options(options))
     return Switchover(source, address, wanted).run()
 

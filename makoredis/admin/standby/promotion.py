@@ -1,22 +1,28 @@
 """Makes a standby a cluster of its own: `makoctl promote-standby`, and the end of a switchover."""
 
-from contextlib import closing
+from contextlib import closing, suppress
+from typing import cast
 
 from makoredis.admin.archive.archive import report
 from makoredis.admin.archive.moments import moment_text
-from makoredis.admin.common.wire import Address, Failed, Outcome, Refused, error_text
+from makoredis.admin.common.wire import Address, Failed, Outcome, Refused, Wire, error_text
 from makoredis.admin.from_redis.takeover import fail_copied_takeovers
 from makoredis.admin.loader.takeover_records import Records
 from makoredis.admin.loader.target import Target
-from makoredis.admin.standby.connection import Standby
+from makoredis.admin.standby.catching_up import history_of
+from makoredis.admin.standby.connection import Standby, decode_role
 from makoredis.admin.standby.overview import user_lines
 from makoredis.admin.standby.writer import Writer
 from makoredis.server.state.takeovers import problem_of
 from makoredis.server.transfer.standby_position import POSITION_KEY, ts_of
 from resp.replies import Error, Reply
 
+SOURCE_SECONDS = 2.0
+"""A node of the source that does not respond within this time counts as lost."""
+_LOGIN_REFUSALS = ("NOAUTH", "WRONGPASS", "NOPERM", "DENIED")
 
-def run(address: Address, patience_seconds: float, *, is_forced: bool) -> Outcome:
+
+def run(address: Address, source_login: Address, patience_seconds: float, *, is_forced: bool) -> Outcome:
     """Raises: Failed, Refused."""
     standby = Standby(address, patience_seconds)
     mark = standby.role.mark
@@ -28,6 +34,8 @@ def run(address: Address, patience_seconds: float, *, is_forced: bool) -> Outcom
         return {"source": mark.source, "complete_up_to": None, "user_differences": None, "text": text}
     if not is_forced and (mark.is_copying or not stored_position(standby, mark.database)):
         raise Failed(f"the standby has no complete copy of {mark.source}; --force promotes it with what it has")
+    if not is_forced:
+        _check_source_lost(standby, source_login)
     ts = promote(standby)
     has = f"every transaction of {mark.source} up to {moment_text(ts)}" if ts else "an incomplete copy"
     retire = f"if the source returns, keep clients from it, and run `makoctl each MAKO ARCHIVE FORGET {mark.consumer}`"
@@ -37,6 +45,24 @@ def run(address: Address, patience_seconds: float, *, is_forced: bool) -> Outcom
         "user_differences": mark.user_differences or None,
         "text": "\n".join([f"promoted, with {has}", f"{retire} there", *user_lines(mark.user_differences)]),
     }
+
+
+def _check_source_lost(standby: Standby, login: Address) -> None:
+    """Raises Failed if the source may take writes. It does not if it is a standby, or a shard has no leader."""
+    mark, words = standby.mark, _stored_words(standby, standby.mark.database)
+    histories = mark.history, history_of(words[0])
+    for place in dict.fromkeys([mark.source, *words[2:]]):
+        remedy = f"use `makoctl switchover --from {place}`, or stop the source; --force lets both take writes"
+        try:
+            with suppress(ValueError), closing(Wire(login.at(place), SOURCE_SECONDS)) as wire:
+                role = decode_role(cast(bytes, wire.ask(b"MAKO", b"STANDBY", b"GET")))
+                if role.mark is None and any(each.endswith(tuple(role.ids)) for each in histories):
+                    wire.ask(b"DBSIZE")
+                    raise Failed(f"the standby is not promoted, because its source at {place} takes writes; {remedy}")
+        except Refused as error:
+            if error.code in _LOGIN_REFUSALS:
+                unknown = f"{place} responds, and may take writes ({error}; see --source-user)"
+                raise Failed(f"the standby is not promoted, because {unknown}; {remedy}") from None
 
 
 def promote(standby: Standby) -> int:
@@ -60,8 +86,13 @@ def promote(standby: Standby) -> int:
 
 def stored_position(standby: Standby, database: int) -> str:
     """Returns an empty text if there is none. Raises: Failed, Refused."""
+    return _stored_words(standby, database)[0]
+
+
+def _stored_words(standby: Standby, database: int) -> list[str]:
+    """Returns the position, the token and the addresses of the source's nodes."""
     value = None if standby.is_recovered else _checked(standby, _send(standby, database, b"GET"))
-    return value.decode("latin-1").partition(" ")[0] if isinstance(value, bytes) else ""
+    return value.decode("latin-1").split(" ") if isinstance(value, bytes) else [""]
 
 
 def rehearse_position(cluster: Standby) -> None:

@@ -31,7 +31,7 @@ from makoredis.server.info.shards import member_status, watermark_lags_us
 from makoredis.server.info.versions import Versions
 from makoredis.server.lookup.routes import FLUSHES
 from makoredis.server.server import Server
-from makoredis.server.state.takeovers import copies_of, problem_of
+from makoredis.server.state.takeovers import problem_of
 from makoredis.storage.layout import shard_range
 from makoredis.txn.shard.slot_migration import runs_left
 from makoredis.version import VERSION
@@ -147,7 +147,7 @@ def layout(server: Server) -> Layout:
         upgrade_reminder=Versions(node).reminder(),
         standby_of="" if server.standby.mark is None else server.standby.mark.source,
         standby_problem=server.standby.problem(),
-        takeovers=[*map(problem_of, copies_of(server.settings.local.takeovers()))],
+        takeovers=[*map(problem_of, server.conditions.copies())],
         out_of_memory=server.eviction.pressure.full_nodes(),
         clocks_behind=node.clocks.behind(node.now()),
         followers_min=server.config.replicas_min,

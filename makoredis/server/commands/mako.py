@@ -49,7 +49,7 @@ from makoredis.server.info.versions import Versions
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.session import Session
-from makoredis.server.state.takeovers import copies_of, problem_of, takeovers_of
+from makoredis.server.state.takeovers import problem_of, takeovers_of
 from makoredis.server.state.topology import shown_mode
 from makoredis.storage.disk import Durability
 from resp.encode import encode
@@ -109,10 +109,7 @@ def local_status(server: "Server") -> Map:
             *versions.cluster_status(),
             *server.archives.status(),
             (b"standby", server.standby.status()),
-            (
-                b"unfinished_copies",
-                [problem_of(each).encode() for each in copies_of(server.settings.local.takeovers())],
-            ),
+            (b"unfinished_copies", [problem_of(each).encode() for each in server.conditions.copies()]),
             (b"takeovers", [each.source.encode() for each in takeovers_of(server.settings.local.takeovers())]),
             (b"shows_cluster", shown_mode(server.node, server.config).encode()),
             (b"stated_parameters", [*server.settings.local.stated_parameters()]),

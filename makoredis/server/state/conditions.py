@@ -23,7 +23,7 @@ from makoredis.server.state.monitors import Monitors
 from makoredis.server.state.oversize import Oversize
 from makoredis.server.state.reply_limit import ReplyLimit
 from makoredis.server.state.standby import StandbyRole
-from makoredis.server.state.takeovers import copies_of, problem_of
+from makoredis.server.state.takeovers import Takeover, copies_of, problem_of
 from makoredis.server.state.topology import live_peers
 from makoredis.server.turn.clock import TurnClock
 
@@ -37,6 +37,8 @@ _WITHOUT_DATA: Final = (
 """Prefixes of the commands that a node answers while it lacks its cluster's data."""
 _SHOWING_NO_KEY: Final = ("DBSIZE", "FLUSHALL", "FLUSHDB")
 """These commands run while an unfinished copy hides the keys."""
+_SENDING_KEYS: Final = ("MIGRATE", "SYNC")
+"""These commands read keys through a session of their own, from which none is hidden."""
 
 
 class Conditions:
@@ -49,8 +51,9 @@ class Conditions:
         self.monitors = monitors
         self.oversize = Oversize(node)
         self.standby = StandbyRole()
-        self._copying: ClientError | None = None
-        """This is the reply to commands on keys while an unfinished copy hides them."""
+        self._copies: list[Takeover] = []
+        self._hiding: Takeover | None = None
+        """These are the stored records of unfinished copies, and the first one that hides the keys."""
         self.is_out_of_memory = False
         """Whether this node has reached `maxmemory`, and may evict nothing."""
         self.out_of_memory_error = OUT_OF_MEMORY
@@ -88,14 +91,29 @@ class Conditions:
             or self.notes_misses
             or self.is_busy
             or self.config.data.is_standby
-            or self._copying is not None
+            or self._hiding is not None
             or self.oversize.is_measured()
         )
 
     def note_copies(self, encoded: bytes) -> None:
         """Takes the records of unfinished copies from the shared settings. `refresh` has to follow."""
-        hiding = [each for each in copies_of(encoded) if each.hides_keys]
-        self._copying = ClientError(f"LOADING {problem_of(hiding[0])}") if len(hiding) > 0 else None
+        self._copies = copies_of(encoded)
+        hiding = [each for each in self._copies if each.hides_keys]
+        self._hiding = hiding[0] if len(hiding) > 0 else None
+
+    def copies(self) -> list[Takeover]:
+        """Returns the records of all unfinished restores, imports, takeovers and standby copies."""
+        own = self.standby_copy()
+        return self._copies if own is None else [own, *self._copies]
+
+    def standby_copy(self) -> Takeover | None:
+        """Returns a standby's record, during its first copy and after a recovery, which may have lost writes."""
+        copy = self.standby.copy
+        return copy if copy is not None and self.recoveries() > self.standby.recoveries_max else None
+
+    def recoveries(self) -> int:
+        """Returns how often the cluster has gone on without a majority."""
+        return max([0, *self.node.identity.lost().values()])
 
     def hold_writes(self, resource: str, is_held: bool) -> None:
         """Has writes wait, or no longer, for one resource. They go on when none is lacking."""
@@ -120,10 +138,12 @@ class Conditions:
         lack = self.node.identity.refusal
         if lack is not None and route.row.group != "connection" and not route.name.startswith(_WITHOUT_DATA):
             return ClientError(lack)
-        is_hidden = self._copying is not None and session.tool < Tool.RESTORE
-        if is_hidden and route.is_on_keys() and route.name not in _SHOWING_NO_KEY:
-            return self._copying
-        return self.standby.refusal(session, route) if self.config.data.is_standby else None
+        refusal = self.standby.refusal(session, route) if self.config.data.is_standby else None
+        hiding = self.standby_copy() or self._hiding
+        if refusal is not None or hiding is None or session.tool >= Tool.RESTORE or session.id in self.standby.writers:
+            return refusal
+        shows_keys = route.name in _SENDING_KEYS or (route.is_on_keys() and route.name not in _SHOWING_NO_KEY)
+        return ClientError(f"LOADING {problem_of(hiding)}") if shows_keys else None
 
     def redirects(self, session: Client) -> bool:
         """Whether a client gets MOVED for keys that are led elsewhere. It keeps a cluster client's slot map current."""

@@ -14,7 +14,8 @@ TAKEOVERS: Final = b"takeovers"
 """This is the setting's key. Its value is an encoded list of `Takeover`, or None."""
 TAKEOVER: Final = "takeover"
 LOADS: Final = ("restore", "import")
-"""These are the kinds of a record."""
+STANDBY_COPY: Final = "standby"
+"""These are the kinds of a record. A standby's follows from its role, because it changes with the role's token."""
 LOADS_MAX: Final = 1000
 """A load is refused while there are this many other records."""
 SHIFT_MS: Final = 50_000_000_000_000
@@ -61,6 +62,9 @@ def takeovers_of(encoded: bytes) -> list[Takeover]:
 
 def problem_of(takeover: Takeover) -> str:
     """Returns the reason that health gives."""
+    if takeover.kind == STANDBY_COPY:
+        remedy = "unless `makoredis follow` is making one, run that with --replace"
+        return f"this standby has no complete copy of {takeover.source}; {remedy}"
     if takeover.kind != TAKEOVER:
         remedy = "run it again, or keep what was copied with `makoctl each MAKO RESTORE ABANDON`"
         return f"the {takeover.kind} of {takeover.source} is not finished; if it has stopped, {remedy}"

@@ -16,6 +16,7 @@ from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import Wait
 from makoredis.server.state.conditions import Conditions
+from makoredis.server.state.takeovers import STANDBY_COPY, Takeover
 from makoredis.server.transfer.standby_position import POSITION_KEY, ts_of
 from resp.decode import ReplyParser
 from resp.encode import encode_command
@@ -103,7 +104,10 @@ class Standby:
         if mark is not None and self.mark is None:
             for session in list(filter(_may_write_later, self._clients.by_id.values())):
                 self._clients.close_now(session, "this cluster has become a standby")
-        self.mark, role.is_copying = mark, mark is not None and mark.is_copying
+        self.mark, role.copy = mark, None
+        if mark is not None and (mark.is_copying or (mark.recoveries != UNKNOWN and not mark.is_switching)):
+            role.copy = Takeover(b"", mark.source, mark.history, b"", None, kind=STANDBY_COPY, hides_keys=True)
+            role.recoveries_max = -1 if mark.is_copying else mark.recoveries
         self._conditions.config.data.is_standby = mark is not None
 
     def attach(self, session: Session, token: bytes) -> None:
@@ -120,11 +124,11 @@ class Standby:
 
     def recoveries(self) -> int:
         """Returns how often the cluster has gone on without a majority."""
-        return max(self._node.identity.lost().values(), default=0)
+        return self._conditions.recoveries()
 
     def problem(self) -> str:
-        """Returns why a standby is degraded, or nothing."""
-        if self.mark is None:
+        """Returns why a standby is degraded, or nothing. `Conditions.copies` has an unfinished copy."""
+        if self.mark is None or self._conditions.standby_copy() is not None:
             return ""
         facts, source = self.info(), self.mark.source
         if self.mark.is_switching:
@@ -138,7 +142,8 @@ class Standby:
         """Returns the host and port of a standby's source, and whether its changes arrive."""
         assert self.mark is not None
         host, _, port = self.mark.source.rpartition(":")
-        return host.strip("[]"), int(port) if port.isdecimal() else 0, not self.problem()
+        is_up = self._conditions.standby_copy() is None and not self.problem()
+        return host.strip("[]"), int(port) if port.isdecimal() else 0, is_up
 
     def info(self) -> dict[str, int]:
         """Fields of INFO. Without a complete copy, the lag counts from 1970."""
@@ -177,7 +182,7 @@ class Standby:
     def _position(self, mark: Mark) -> object:
         shards = self._node.shards
         shard = shards.slots.shard_of(POSITION_KEY)
-        if mark.is_copying or mark.is_switching or is_recovered(mark, self.recoveries()):
+        if mark.is_switching or self._conditions.standby_copy() is not None:
             return None
         if not shards.holds(shard):
             return self._polled

@@ -72,7 +72,7 @@ def test_an_isolated_node_that_is_an_hour_ahead_delays_no_tool(tmp_path, monkeyp
             wrong.kill()
             assert feed.ts < now_ts() + MINUTE_US
             assert follow.wait(WAIT_SECONDS) == 1 and "before Ctrl-C was copied" in follow.output()
-            ctl("-p", standby.port, "promote-standby")
+            ctl("-p", standby.port, "promote-standby", "--force")
             assert standby.client().incr("key") == 2
             assert archiver.restore(standby, archiver.wait())["keys"] == 1
             assert archiver.status()["clock_steps"] == []

@@ -99,7 +99,7 @@ def stop(process, number):
 def finish(process, standby):
     """Lets `follow` catch up at Ctrl-C, and promotes the standby."""
     assert stop(process, signal.SIGINT) == 1 and "before Ctrl-C was copied" in process.output()
-    return ctl("-p", standby.port, "promote-standby")
+    return ctl("-p", standby.port, "promote-standby", "--force")
 
 
 def catch_up(source, standby):
@@ -173,7 +173,7 @@ def test_every_type_is_copied_and_followed(tmp_path, pair):
             assert other.ft("index").search("@n:[1 1]").total == 1
             client.set("last", 1)
             assert stop(process, signal.SIGINT) == 1 and other.get("last") == b"1"
-        ctl("-p", standby.port, "promote-standby")
+        ctl("-p", standby.port, "promote-standby", "--force")
         assert "keys verified" in process.output() and other.get("last") == b"1" and other.fcall("twice", 0, 21) == 42
         assert other.info("keyspace").keys() == client.info("keyspace").keys() and other.set("own", 1)
 
@@ -218,7 +218,7 @@ def test_a_standby_takes_no_writes_and_only_hides_expired_keys(tmp_path, cluster
         assert "resumed" in process.output() and other.mget("late", "unseen", "brief") == [b"1", b"10", None]
         client.set("after", 1, px=2000)
         catch_up(source, standby)
-        ctl("-p", standby.port, "promote-standby")
+        ctl("-p", standby.port, "promote-standby", "--force")
         assert process.wait(WAIT_SECONDS) == 1 and "was promoted" in process.output()
     wait_for(lambda: other.info("keyspace")["db0"]["expires"] == 0, "keys expire again")
 
@@ -312,7 +312,7 @@ def test_the_advice_after_an_interrupted_copy_and_a_switch_without_the_source(tm
     assert run((Load, "write"), KeyboardInterrupt).endswith("before the copy was complete; run the command again")
     monkeypatch.setattr(Following, "_follow", lambda *_: None)
     assert "run `makoctl promote-standby`" in run((Feed, "present_ts"), Unreachable("no server"))
-    ctl("-p", pair[1].port, "promote-standby")
+    ctl("-p", pair[1].port, "promote-standby", "--force")
     assert everything(pair[1].port) == everything(pair[0].port)
 
 

@@ -36,7 +36,7 @@ def test_only_a_disaster_promotes_it_and_its_deadlines_are_corrected(tmp_path):
         real.replicaof("127.0.0.1", source.port)
         refusal = ctl("-p", source.port, "wait-replica", f"127.0.0.1:{port_of(real)}", status=1)
         assert "unfinished takeover" in str(refusal)
-        ctl("-p", standby.port, "promote-standby")
+        ctl("-p", standby.port, "promote-standby", "--force")
         assert client.pexpiretime("timed") == LATE
         assert run_forked(*abandon)[0] == 0
         client.set("unrecorded", 1, pxat=LATE + SHIFT_MS)
@@ -64,7 +64,7 @@ def test_the_record_comes_and_goes_with_the_changes(tmp_path, nodes):
             source.client().pipeline().hset("hash", "f", 1).hpexpireat("hash", LATE + SHIFT_MS, "f").execute()
             source.client().set("expired", 1, pxat=1000 + SHIFT_MS)
             catch_up(source, standby)
-        ctl("-p", standby.port, "promote-standby")
+        ctl("-p", standby.port, "promote-standby", "--force")
         client = standby.client()
         assert client.pexpiretime("timed") == LATE and client.hpexpiretime("hash", "f") == [LATE]
         assert not client.exists("expired")

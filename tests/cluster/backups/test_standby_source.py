@@ -132,9 +132,11 @@ def test_a_new_server_does_not_replace_a_copy_that_has_no_position(tmp_path, clu
     for node in (source, *cluster.nodes):
         node.kill()
     standby.start("--alone")
-    wait_for(lambda: standby.client().exists("only"), "the survivor serves")
+    wait_for(standby.client().dbsize, "the survivor has its keys")
     with following(tmp_path, new_server(port=source.port).start(), standby, "--replace") as follow:
         assert "the standby has no position" in follow.output()
+        follow.wait(WAIT_SECONDS)
+        ctl("-p", standby.port, "promote-standby", "--force")  # a recovered standby shows no key until then
         check_is_kept(follow, standby)
 
 

@@ -322,7 +322,7 @@ def test_users_follow_on_request(tmp_path, pair):
     differences = "it lacks 'app', 'narrow'; only it has 'stray'"
     with following(tmp_path, a, b, "--source-user", "narrow", REDISCLI_AUTH="secret") as process:
         assert differences in process.output()
-    assert differences in ctl("-p", b.port, "promote-standby")["text"]
+    assert differences in ctl("-p", b.port, "promote-standby", "--force")["text"]
     source.execute_command("ACL", "SETUSER", "default", "resetpass", ">secret")
     listing = a.client(username="narrow", password="secret").execute_command("MAKO", "STATUS", "USERS")
     assert [rule for rules in listing[2] for rule in rules if rule[:1] == b"#"] == [b"#"] * 3
@@ -381,7 +381,7 @@ def test_a_standby_says_what_it_is(tmp_path, pair):
     assert health["verdict"] == "degraded" and f"behind 127.0.0.1:{a.port}" in health["reasons"][0]
 
     before = b.audit_log.read_text().count('"promotion"')
-    ctl("-p", b.port, "promote-standby")
+    ctl("-p", b.port, "promote-standby", "--force")
     assert b.audit_log.read_text().count('"promotion"') == before + 1
     assert other.role()[0] == b"master" and sentinel.discover_master(name)[1] == b.port
     other.flushall()
@@ -392,7 +392,7 @@ def test_a_standby_says_what_it_is(tmp_path, pair):
 def test_the_way_back_after_a_disaster_leaves_no_dead_consumer(tmp_path, pair):
     a, b = pair
     make_standby(tmp_path, a, b)
-    ctl("-p", b.port, "promote-standby")
+    ctl("-p", b.port, "promote-standby", "--force")
     assert len(consumers(a)) == 1
     a.client().execute_command("ACL", "SETUSER", "follow", "on", ">word", *RULES["follow"])
     with following(tmp_path, b, a, "--replace", "--user", "follow", "--password", "word"):

@@ -36,6 +36,9 @@ def check_hidden(port):
         for line in ("GET key:0", "EXISTS a b c", "SETNX lock 1", "SCAN 0", "KEYS *", "EVAL return 0", "BLPOP a 1"):
             connection.sendall(f"{line}\r\n".encode())
             assert replies.readline().startswith(b"-LOADING"), line
+        for line in (f"MIGRATE 127.0.0.1 {port} key:0 1 1000", "SYNC"):
+            connection.sendall(f"{line}\r\n".encode())
+            assert replies.readline().startswith(b"-LOADING"), line
 
 
 @pytest.mark.parametrize("options", [["--replace"], ["--match", "*"]])
@@ -51,6 +54,8 @@ def test_an_interrupted_restore_serves_no_key_on_any_node(tmp_path, monkeypatch,
         for each in cluster.nodes:
             check_hidden(each.port)
         assert "restore of monday.backup" in reasons(node)
+        assert rdb_tool.main(["export", str(tmp_path / "half.rdb"), "--port", str(node.port)]) == 1
+        assert not (tmp_path / "half.rdb").exists()
         ctl("-p", cluster[2].port, "restore", *dict.fromkeys([*options, "--replace"]), file)
         assert strings(cluster[3].client()) == TWO_BLOCKS and "restore" not in reasons(cluster[3])
 
@@ -108,8 +113,28 @@ def test_a_recovered_standby_is_no_complete_copy(tmp_path, new_server):
             node.kill()
         ctl("-p", standby[1].port, "recover", "--lost", "2,3", "--yes")
         wait_for(lambda: "no complete copy" in reasons(standby[1]), "health knows of it")
+        assert reasons(standby[1]).count("no complete copy") == 1
+        assert "no complete copy" in ctl("-p", standby[1].port, "status")["unfinished_copies"][0]
+        with pytest.raises(redis.BusyLoadingError):
+            redis.Redis(port=standby[1].port, retry=None).get("key")
         assert "no complete copy" in ctl("-p", standby[1].port, "promote-standby", status=1)["error"]
         assert "--replace" in refusal(tmp_path, source, standby[1])
         with following(tmp_path, source, standby[1], "--replace"):
             catch_up(source, standby[1])
+        assert standby[1].client().get("key") is None
+        source.kill()
         assert "every transaction" in ctl("-p", standby[1].port, "promote-standby")["text"]
+
+
+def test_a_standby_is_promoted_only_when_its_source_takes_no_writes(tmp_path, new_server):
+    standby = new_server().start()
+    with Cluster(tmp_path / "source", disk_ballast_bytes=0).start() as source:
+        with following(tmp_path, source[1], standby):
+            catch_up(source[1], standby)
+        source[1].kill()
+        source.leader().client().set("lock", 1)
+        assert "takes writes; use `makoctl switchover" in ctl("-p", standby.port, "promote-standby", status=1)["error"]
+        source[2].client().acl_setuser("other", enabled=False)
+        assert "may take" in ctl("-p", standby.port, "promote-standby", "--source-user", "other", status=1)["error"]
+        source[2].kill()
+        assert "every transaction" in ctl("-p", standby.port, "promote-standby")["text"]

@@ -3,11 +3,13 @@
 from types import SimpleNamespace
 
 import pytest
+import redis
 
 import makoredis
 from makoredis.admin.loader.copy_mark import CopyMark
 from makoredis.base.record import wire_encode
 from makoredis.server.state.takeovers import Takeover
+from makoredis.server.transfer.standby import Mark
 from tests.sim.cluster.world import World
 
 
@@ -36,3 +38,13 @@ def test_an_embedded_node_hides_the_keys_from_its_program():
             db.get(b"key")
         db.redis().execute_command("MAKO", "RESTORE", "ABANDON")
         assert db.get(b"key") is None
+
+
+def test_an_embedded_standby_treats_its_program_as_any_client():
+    with makoredis.open() as db:
+        mark = Mark(b"token", "source:1", "history", "consumer", 0, is_copying=True)
+        db.redis().execute_command("MAKO", "STANDBY", "SET", "", wire_encode(mark))
+        with pytest.raises(makoredis.DatabaseError, match="no complete copy of source:1"):
+            db.get(b"key")
+        with pytest.raises(redis.ReadOnlyError):
+            db.redis().set("key", 1)
