@@ -354,7 +354,7 @@ class Execution:
         self._call_before(request, at)
         if route.kind & (WATCH | UNWATCH):
             if self.participant is not None:
-                self._watching().follow(request, route, argv, handlers.conditions.node.incarnation)
+                self._watching().follow(request, route, argv)
             return OK
         if route.kind == SELECT:
             return OK  # the next command has the switch
@@ -406,7 +406,7 @@ class Execution:
     def _watching(self) -> Watching:
         watching = self.watching
         if watching is None:
-            watching = self.watching = Watching(self.leader(), self.access)
+            watching = self.watching = Watching(self.leader(), self.access, self.handlers.conditions.node.incarnation)
         return watching
 
     # -- steps of several commands, and steps that may leave their keys

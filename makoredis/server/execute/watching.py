@@ -2,6 +2,8 @@
 
 A watched key's version is the timestamp of the transaction that ran the WATCH. Later transactions have higher ones, but
 writes that follow in the same transaction do not. Those are found here, by their place among its effects.
+
+The shard keeps exact write times only for the watches that outlast the transaction.
 """
 
 from makoredis.data.access import Access
@@ -9,15 +11,18 @@ from makoredis.server.lookup.keys import Name
 from makoredis.server.lookup.reach import EXEC, UNWATCH
 from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.request import Request
+from makoredis.txn.dedup.records import Origin
 from makoredis.txn.shard.participant import Participant
 
 
 class Watching:
     """The keys that the requests of one transaction have watched."""
 
-    def __init__(self, participant: Participant, access: Access) -> None:
+    def __init__(self, participant: Participant, access: Access, incarnation: int) -> None:
         self._participant = participant
         self._access = access
+        self._incarnation = incarnation
+        """The requests of this node's clients do not state it."""
         self._watched: dict[Request, dict[Name, int]] = {}
         """By request and key, how many effects preceded the WATCH."""
         self._written: dict[tuple[int, bytes | None], int] = {}
@@ -25,10 +30,14 @@ class Watching:
         self._seen_count = 0
         self._consumed: dict[tuple[Request, int], dict[Name, int]] = {}
         """By request and position, what a block has taken out of `_watched`."""
+        self._is_missing: dict[Name, bool] = {}
+        """By key, whether it was missing at the transaction's first WATCH of it."""
+        self._guarded: list[tuple[Request, int]] = []
+        """Each of these requests has brought watches for the block at this position."""
 
-    def follow(self, request: Request, route: Route, argv: list[bytes], own_incarnation: int) -> None:
+    def follow(self, request: Request, route: Route, argv: list[bytes]) -> None:
         """Runs WATCH or UNWATCH."""
-        access, origin = self._access, (request.incarnation or own_incarnation, request.id)
+        access = self._access
         if route.kind == UNWATCH:
             self._watched.pop(request, None)
             return
@@ -36,7 +45,7 @@ class Watching:
             # `peek` deletes a key that has expired, which must not count as a change later.
             # A key that cannot be deleted now is not missing, because its flush has to end the earlier watches.
             is_missing = access.find(key) is None and access.database.stored(key) is None
-            self._participant.written.watch(access.number, key, origin, is_missing=is_missing)
+            self._is_missing.setdefault((access.number, key), is_missing)
             self._watched.setdefault(request, {}).setdefault((access.number, key), len(access.effects))
 
     def allows_exec(self, request: Request, at: int) -> bool:
@@ -47,6 +56,7 @@ class Watching:
         watches = request.watches
         if not watches or any(route.kind & (EXEC | UNWATCH) for route in request.routes[:at]):
             return True
+        self._guarded.append((request, at))
         is_written = self._changed({(watch.db, watch.key): 0 for watch in watches})
         return not is_written and self._participant.watches_hold(watches)
 
@@ -58,10 +68,20 @@ class Watching:
 
     def end(self) -> None:
         """The transaction is complete: tells each request which of its watched keys have changed already."""
+        written = self._participant.written
+        for request, at in self._guarded:
+            if at < request.count:  # else the block runs again
+                for watch in request.watches:
+                    written.unwatch(watch.db, watch.key, self._origin(request))
         for request, watched in self._watched.items():
+            for name in watched:
+                written.watch(name[0], name[1], self._origin(request), is_missing=self._is_missing[name])
             changed = self._changed(watched)
             if changed:
                 request.own_notes().dirty.extend(changed)
+
+    def _origin(self, request: Request) -> Origin:
+        return request.incarnation or self._incarnation, request.id
 
     def _changed(self, watched: dict[Name, int]) -> list[Name]:
         effects, written = self._access.effects, self._written

@@ -4,7 +4,7 @@ the last checkpoint began.
 Bounded: there are two generations of keys, and when the younger is full the older is forgotten. What is not known
 counts as written at `floor`, the latest time among all that is forgotten; so a WATCH older than that may fail although
 its key was left alone, and one that should fail always does. The keys that were watched last are exempt from the floor,
-until the sessions that have watched them are gone.
+until the sessions that have watched them are gone, or the only one has run its block.
 
 What arrives from another shard counts as written when it did, also where there is no key: this shard does not know what
 was there before.
@@ -98,7 +98,7 @@ class WriteTimes:
         """The last write of each, unless a generation has a later one; whether the key was missing after it; and the
         lowest and the highest of the sessions that have watched it."""
         self._watchers: dict[int, int] = {}
-        """By open session, how many keys it has ever watched. A session is its node's incarnation and its id in one
+        """By open session, at least how many keys it watches. A session is its node's incarnation and its id in one
         number, because compiled code would make two new tuples for each key."""
         self._closed_count = 0
         """The sum of that over the sessions that have closed since the last sweep."""
@@ -156,6 +156,14 @@ class WriteTimes:
         self._watchers[watcher] = self._watchers.get(watcher, 0) + 1
         if self._watched_bytes > WATCHED_BYTES_MAX:
             self._keep_watched(list(self._watched)[len(self._watched) // 2 :])
+
+    def unwatch(self, db: int, key: bytes, origin: Origin) -> None:
+        """Forgets a watched key whose block has run, unless another session may have watched it too."""
+        known, watcher = self._watched.get((db, key)), origin[0] << 64 | origin[1]
+        if known is not None and known[2] == watcher and known[3] == watcher and watcher in self._watchers:
+            del self._watched[db, key]
+            self._watched_bytes -= WATCHED_ENTRY_BYTES + len(key)
+            self._watchers[watcher] = self._watchers[watcher] - 1
 
     def close_watchers(self, incarnation: int, closed: Intervals) -> None:
         """Forgets the watched keys that no open session can have watched."""

@@ -182,3 +182,27 @@ def test_a_watch_keeps_its_timestamp_when_its_request_wakes_a_client(is_changed,
     watcher.say(*requests("MULTI / INCR key / EXEC"))
     world.run(200)
     assert watcher.replies.endswith(b"*-1\r\n" if is_changed else b"*1\r\n:2\r\n")
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+@pytest.mark.parametrize("is_pipelined", [True, False])
+def test_a_leader_keeps_nothing_of_a_watch_whose_block_has_run(is_pipelined, is_leader):
+    world = World()
+    written = world.leader().node.shards.leading(1).written
+    client = Client(world.member(leads=is_leader), requests("WATCH k other"))
+    if not is_pipelined:
+        world.run(50)
+    client.say(*GUARDED)
+    world.run(50)
+    assert replies(client)[-1] == ["OK"] and written.watched_bytes() == 0
+
+
+def test_a_block_leaves_the_watch_of_another_client_exact():
+    world = World()
+    stays, runs = (Client(world.leader(), [*EXISTS, [b"WATCH", b"k"]][number:]) for number in (0, 1))
+    world.run(50)
+    runs.say(*requests("MULTI / GET k / EXEC"), *OTHER_FLUSH)
+    world.run(50)
+    stays.say(*GUARDED)
+    world.run(50)
+    assert replies(stays)[-1] == ["OK"]
