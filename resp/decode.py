@@ -162,13 +162,14 @@ def split_array(data: bytes) -> list[bytes]:
     at = data.index(b"\r\n") + 2
     elements = []
     for _ in range(int(data[1 : at - 2])):
-        end = _end_of_reply(data, at)
+        end = end_of_reply(data, at)
         elements.append(data[at:end])
         at = end
     return elements
 
 
-def _end_of_reply(data: bytes, at: int) -> int:
+def end_of_reply(data: bytes, at: int) -> int:
+    """Returns the position behind the whole reply that begins at a position."""
     missing = 1
     while missing:
         missing -= 1

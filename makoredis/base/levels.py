@@ -45,6 +45,9 @@ RENEWALS: Final = 10
 ARRIVAL_TIMES: Final = 10
 """A node tells a leader how long a blocked client has waited, so that the client keeps its place after a fault."""
 
+SHARED_WATCHES: Final = 10
+"""Blocks behind WATCH share a group commit, and the votes name the watches that have failed."""
+
 LEVEL_MAX: Final = 10
 """CONTRIBUTING.md says how to add a level."""
 

@@ -112,7 +112,7 @@ class Holder:
             return [[*read, *map(str.encode, keys[1::3])]]
         if kind == "script":
             return [[b"EVAL", SCRIPT, b"%d" % len(keys), *map(str.encode, keys), b"%d" % ttl]]
-        commands = ["WATCH unwritten"] * (kind == "watch") + ["MULTI"]
+        commands = ["WATCH unwritten"] * 2 * (kind == "watch") + ["MULTI"]  # the last one may be set aside
         for log, lease, time in zip(keys[::3], keys[1::3], keys[2::3]):
             commands += [f"RPUSH {log} 0", f"PSETEX {time} {FAR_MS} 0", f"PEXPIRETIME {time}", f"GET {lease}"]
             commands += [f"PEXPIRE {lease} {ttl}", f"SET {lease} {next(self.leases.numbers)} NX PX {ttl}"]

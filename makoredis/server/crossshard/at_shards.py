@@ -5,6 +5,10 @@ shard runs its commands in the same order of clients, so the transaction equals 
 value travels except in a reply, and each shard logs the effects of its own commands.
 
 Without WATCH such a transaction is *independent*: it takes no locks, and each shard runs its commands once.
+
+Blocks behind WATCH share a group that locks its keys. Each shard checks all watches before it runs anything, and its
+vote names those that have failed. A block is *postponed* if an earlier one of its group may write a key that it
+watches: its watches are checked with the others, but its commands wait for a later group.
 """
 
 from collections.abc import Mapping
@@ -23,7 +27,7 @@ from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.caller import ADMITTED, Caller
 from makoredis.server.sessions.request import NO_STOP, Request
 from makoredis.server.stats import lookups
-from makoredis.txn.messages import Part
+from makoredis.txn.messages import Part, WatchedKey
 from resp.replies import OK
 
 _WITHOUT_KEYS: Final = KEYLESS | MESSAGE | SELECT | BETWEEN | UNWATCH
@@ -102,6 +106,28 @@ def uses_time(group: Group) -> bool:
     return False
 
 
+def _written_by(request: Request) -> list[Name]:
+    """Returns the keys that the commands of a request may change."""
+    names: list[Name] = []
+    for at, route in enumerate(request.routes):
+        if route.may_change:
+            database, argv = request.context_at(at)[0], request.commands[at]
+            names += [(database, argv[route.only_key])] if route.only_key else names_of(route, argv, database)
+    return names
+
+
+def _postponed_among(members: list[Member]) -> list[Member]:
+    """Returns the members that watch a key which an earlier one may change, unless that one is postponed too."""
+    written: set[Name] = set()
+    postponed: list[Member] = []
+    for member in members:
+        if any((watch.db, watch.key) in written for watch in member.request.watches):
+            postponed.append(member)
+        else:
+            written.update(_written_by(member.request))
+    return postponed
+
+
 class _Share:
     """One shard's commands, and then their replies."""
 
@@ -147,8 +173,14 @@ class Division:
         caller = ADMITTED if group.is_shared else first.caller
         self._shares = {shard: _Share(first.database, first.protocol, caller) for shard in self._divided}
         self._awaited: set[Name] = set()
+        self.changed: set[WatchedKey] = set()
+        """The votes have named these watches as failed."""
+        self.postponed = [] if is_independent_request(first) else _postponed_among(group.members)
+        """These members have to leave the group before it commits."""
+        left_out = set(self.postponed)
         for member in group.members:
-            self._add(member, first.step_end(0) if member.request is first else 0)
+            if member not in left_out:
+                self._add(member, first.step_end(0) if member.request is first else 0)
 
     def _add(self, member: Member, least: int) -> None:
         request, shares = member.request, self._shares
@@ -193,22 +225,24 @@ class Division:
     def parts(self, scripting: Scripting, now_ms: int, *, is_independent: bool) -> dict[int, Part]:
         """What each shard is sent."""
         group, parts = self.group, dict[int, Part]()
-        first, after_ts = group.members[0], group.after_ts()
+        after_ts, watches = group.after_ts(), group.watches()
         for shard, share in self._shares.items():
             share.request.set_commands(share.routes, share.commands)
             least = share.least if group.is_read_only else len(share.routes)
             batch = message_of(scripting, [share.request])
-            operation = wire_encode(RunPart(batch, now_ms, least, False, share.positions, share.clients))
+            watched = watches.get(shard, [])
+            reported = watched if group.is_shared else []  # a refusal would fail all members
+            operation = wire_encode(RunPart(batch, now_ms, least, False, share.positions, share.clients, reported))
             names = self._divided[shard] if group.is_shared else list(dict.fromkeys(self._divided[shard]))
             if is_independent:
                 parts[shard] = Part(operation, [], [], after_ts, False, names)
             else:
                 locks = locks_on(names, is_exclusive=not group.is_read_only)
-                parts[shard] = Part(operation, locks, first.watched(names), after_ts)
+                parts[shard] = Part(operation, locks, [] if group.is_shared else watched, after_ts)
         return parts
 
     def take_votes(self, results: Mapping[int, bytes]) -> bool:
-        """Takes in what the shards have answered. False: one of them votes no."""
+        """Takes in what the shards have answered. False: one of them takes no writes, or has met a defect."""
         if results is self._results:
             return True
         self._awaited = set()
@@ -218,6 +252,7 @@ class Division:
                 return False
             share.replies, share.nanos = voted.replies, voted.nanos
             self._awaited.update(voted.awaited)
+            self.changed.update(voted.changed)
         self._results = results
         return True
 

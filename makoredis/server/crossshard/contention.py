@@ -1,6 +1,6 @@
 """Which of a node's requests over several shards share a group commit, and which wait where.
 
-    ready ──▶ the next round ──┬──▶ the queue (`window`) ──▶ groups: reads and writes, run at the shards or fetched
+    ready ──▶ the next round ──┬──▶ the queue (`window`) ──▶ groups: reads and writes; fetched, watched or neither
       │ ▲                      │                                  │ failed
       └─┼─▶ a line per key ────┘                                  │
         └─────────┴───────────────────────────────────────────────┘
@@ -19,7 +19,7 @@ Conflicts are not settled here: all shards take transactions in one order, so a 
   stalled shard wait in the queue, and the first of them probes it.
 * Of the requests whose group met a long-held lock or failed because of its keys, one per key runs alone. The rest of
   its line returns to the rounds when it has ended (docs/adr/0084).
-* Requests that cannot share a transaction, such as those with WATCH, run a few per key at a time, in order of arrival.
+* Requests that cannot share a transaction, such as those with tracking, run a few per key at a time, oldest first.
 """
 
 from collections import deque
@@ -188,12 +188,12 @@ class Contention:
             self._ready, rounds.waiting = members + rounds.waiting + self._ready, []
             return []
         self._has_changed = self._has_changed or len(rounds.waiting) > 0
-        kinds: list[list[Member]] = [[], [], [], []]
+        kinds: list[list[Member]] = [[], [], [], [], [], []]
         for member in members:
             if not is_mixed and self._is_stalled(member):
                 self._window.add(member)
             elif member.is_live():
-                kinds[int(member.request.is_write) + 2 * int(member.needs is not None)].append(member)
+                kinds[_kind_of(member)].append(member)
         awaited = groups = [group for kind in kinds if kind for group in _filled(kind, is_mixed=is_mixed)]
         if self._is_far:
             awaited = [group for group in groups if group.is_fetched and self._coordinator.ways.is_contended]
@@ -211,8 +211,8 @@ class Contention:
             rounds.leave(group, self._node.now(), is_answered=is_answered, has_failed=has_failed)
             self._has_changed = self._has_changed or len(rounds.waiting) > 0
 
-    def ran_out_of_time(self, rest: list[Member]) -> None:
-        """A group had no time for these requests. They keep their turn."""
+    def put_back(self, rest: list[Member]) -> None:
+        """A group has not run these requests. They keep their turn."""
         self._ready[:0] = rest
 
     def declined(self, group: Group, members: list[Member], blocked: set[Name]) -> None:
@@ -271,6 +271,12 @@ def _alone(member: Member, lines: list[Line]) -> Group:
     group.add(member)
     group.lines = lines
     return group
+
+
+def _kind_of(member: Member) -> int:
+    """Numbers the kinds of groups. Watched blocks are apart from independent requests, which need no locks."""
+    mode = 2 if member.needs is not None else 1 if len(member.request.watches) > 0 else 0
+    return 2 * mode + int(member.request.is_write)
 
 
 def _filled(members: list[Member], *, is_mixed: bool) -> list[Group]:

@@ -21,6 +21,7 @@ from makoredis.server.crossshard.home_keys import HomeKeys
 from makoredis.server.execute.operations import Difference, Fetched, Surveyed
 from makoredis.server.execute.values import WEIGHT_MIN, Stored, stored_in
 from makoredis.server.lookup.keys import Name
+from makoredis.txn.messages import WatchedKey
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.replica import Replica
 
@@ -44,6 +45,8 @@ class Values:
         """To be applied to them first."""
         self.awaited: dict[Name, None] = {}
         """The keys that clients wait for. A pipeline stops behind a step that changes one."""
+        self.changed: set[WatchedKey] = set()
+        """The leaders have found that these watches do not hold."""
         self.use_counts: dict[Name, int] = {}
         """The LFU counters that the leaders have sent."""
         self.are_borrowed = False
@@ -104,6 +107,7 @@ class Borrowing:
         for shard, survey in fetched.items():
             for name in survey.awaited:
                 values.awaited[name] = None
+            values.changed.update(survey.changed)
             delta = survey.delta
             if delta is not None and delta.base_ts and not self._has_base(shard, delta.epoch, delta.base_ts):
                 return None

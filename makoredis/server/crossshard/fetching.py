@@ -218,22 +218,24 @@ class Fetching:
     # -- a transaction
 
     def parts(self, group: Group) -> dict[int, Part]:
-        """What each shard has to fetch. Members of a group differ only in their keys, as far as shards know."""
+        """What each shard has to fetch. Members of a group differ only in keys and watches, as far as shards know."""
         first, parts = group.members[0], dict[int, Part]()
         needs, writes, after_ts = first.own_needs(), first.request.is_write, group.after_ts()
         may_borrow = not group.runs_unlocked and all(each.own_needs().may_borrow for each in group.members)
         no_touch = first.request.caller.no_touch
         walks = None if needs.walks is None else sorted(needs.walks)
         whole = [] if walks is None else lock_on_all(is_exclusive=writes)
-        readers = _readers_of(group)
+        readers, watches = _readers_of(group), group.watches()
         for shard, names in group.divided().items():
             known_ts = self.borrowing.known_ts(shard) if may_borrow else 0
             fetch = Fetch(names, no_touch, writes, known_ts, walks, [*needs.ranges], needs.is_escalated)
             fetch = fetch if readers is None else changed(fetch, readers=readers)
             if len(needs.asked) > 0:
                 fetch = changed(fetch, looks=for_shard(needs.asked.values(), names, needs.seed))
-            locks = whole + locks_on(names, is_exclusive=writes)
-            parts[shard] = Part(wire_encode(fetch), locks, first.watched(names), after_ts)
+            locks, watched = whole + locks_on(names, is_exclusive=writes), watches.get(shard, [])
+            if group.is_shared and len(watched) > 0:  # a refusal would fail all members
+                fetch, watched = changed(fetch, watches=watched), []
+            parts[shard] = Part(wire_encode(fetch), locks, watched, after_ts)
         return parts
 
     def combine(

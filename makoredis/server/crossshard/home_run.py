@@ -9,7 +9,6 @@ from collections.abc import Mapping
 from makoredis.base import console
 from makoredis.base.errors import Fatal
 from makoredis.base.marks import rare_branch
-from makoredis.cluster.net.batch_messages import Stop
 from makoredis.server.crossshard.delta_fetch import Values
 from makoredis.server.crossshard.fetching import Fetching
 from makoredis.server.crossshard.home_keys import HomeKeys
@@ -20,12 +19,10 @@ from makoredis.server.execute import limits
 from makoredis.server.execute.leader import Batch, Leader
 from makoredis.server.execute.operations import decode_surveyed
 from makoredis.server.lookup.keys import Name
-from makoredis.server.sessions.request import NO_NANOS, Request
+from makoredis.server.sessions.request import Request
 from makoredis.txn.dedup.records import JointAnswers
-from makoredis.txn.messages import Commit, Prepared, TransactionId, WatchedKey
+from makoredis.txn.messages import Commit, Prepared, TransactionId
 from makoredis.txn.shard.commit.home import Run
-from resp.encode import encode
-from resp.replies import NULL_ARRAY
 
 
 class HomeRun:
@@ -40,11 +37,6 @@ class HomeRun:
         self.done: list[Guest] = []
         self.later: list[Guest] = []
         self.declined: list[Guest] = []
-        self._changed: set[WatchedKey] = set()
-        """The watches that their lenders have found not to hold."""
-        self._written: set[tuple[int, bytes | None]] = set()
-        """The keys of the first `_written_count` effects."""
-        self._written_count = 0
         self._lacked: set[Name] = set()
         self._exposure: Exposure | None = None
 
@@ -66,7 +58,7 @@ class HomeRun:
         scratch.access.read_clock(participant.clock, clock.wall_us)
         self.scripting.bounds = keys
         try:
-            self._run_all(guests, scratch, values, keys)
+            self._run_all(guests, scratch, keys)
         finally:
             self.scripting.bounds = None
             scratch.close()
@@ -81,7 +73,6 @@ class HomeRun:
         if is_refused or len(surveys) < len(votes) or self.leader.needs_checks(self.participant):
             self.declined = guests
             return None
-        self._changed = {watch for each in surveys.values() for watch in each.changed}
         values = self.fetching.borrowing.values(surveys, self.loan.lenders)
         if values is None:
             self.later = guests
@@ -89,7 +80,7 @@ class HomeRun:
                 guest.may_borrow = False
         return values
 
-    def _run_all(self, guests: list[Guest], scratch: Scratch, values: Values, keys: HomeKeys) -> None:
+    def _run_all(self, guests: list[Guest], scratch: Scratch, keys: HomeKeys) -> None:
         now = self.fetching.node.now
         latest = now() + limits.SECONDS_MAX
         for guest in guests:
@@ -104,25 +95,15 @@ class HomeRun:
             elif self._exposure is not None and self._exposure.sets_apart(guest):
                 rare_branch("loan: guests have seen different shards")
                 self.later.append(guest)
-            elif guest.request.watches and not self._watches_hold(guest.request, scratch, values):
-                _fail_watch(guest)
+            elif guest.request.watches and not self._watches_hold(guest.request, scratch):
+                guest.request.fail_watch()
+                guest.batch.wait_at(None, 0)
             else:
                 self._run_one(guest, scratch, keys)
 
-    def _watches_hold(self, request: Request, scratch: Scratch, values: Values) -> bool:
-        """A lent key may also have expired since its lender looked."""
-        for effect in scratch.effects[self._written_count :]:
-            self._written.add((effect.db, effect.key))
-        self._written_count = len(scratch.effects)
-        for watch in request.watches:
-            name = (watch.db, watch.key)
-            if name in self._written or watch in self._changed:
-                return False
-            if name not in self.loan.lenders and not self.participant.watches_hold([watch]):
-                return False
-            if name in values.rows and scratch.space.databases[watch.db].is_expired(watch.key, scratch.access.now_ms):
-                return False
-        return True
+    def _watches_hold(self, request: Request, scratch: Scratch) -> bool:
+        own = [watch for watch in request.watches if (watch.db, watch.key) not in self.loan.lenders]
+        return scratch.watches_hold(request.watches) and self.participant.watches_hold(own)
 
     def _run_one(self, guest: Guest, scratch: Scratch, keys: HomeKeys) -> None:
         request, missing, is_void = guest.request, scratch.missing, True
@@ -185,10 +166,3 @@ def _answers(batch: Batch) -> JointAnswers:
     writes = [request for request in batch.requests if request.is_write]
     sessions, sequences = [each.id for each in writes], [each.sequence for each in writes]
     return JointAnswers(batch.incarnation, sessions, sequences, [each.logged() for each in writes])
-
-
-def _fail_watch(guest: Guest) -> None:
-    request = guest.request
-    replies = request.replies_of_step(0, encode(NULL_ARRAY, request.protocol))
-    request.set_result(replies, request.step_end(0), NO_NANOS, Stop.NONE)
-    guest.batch.wait_at(None, 0)

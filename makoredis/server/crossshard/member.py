@@ -111,20 +111,13 @@ class Member(Entry):
         return [shard for shard, names in self.divided.items() if not blocked.isdisjoint(names)] if blocked else []
 
     def can_share(self) -> bool:
-        """Whether the shards need to know nothing of it but its keys, and nobody who it was that changed them."""
+        """Whether the shards need to know nothing of it but its keys and watches, and nobody who has changed them."""
         needs, request = self.needs, self.request
         if needs is not None and (needs.walks is not None or needs.refusal is not None or needs.runs > SETBACKS_MAX):
             return False
         if len(self.session.unfenced) > 0:  # a group may grow into any shard
             return False
-        return not (request.watches or request.caller.no_touch or request.before) and self.session.tracking is None
-
-    def watched(self, names: list[Name]) -> list[WatchedKey]:
-        """Those of some keys that must not have been written."""
-        if not self.request.watches:
-            return []
-        among = set(names)
-        return [watch for watch in self.request.watches if (watch.db, watch.key) in among]
+        return not (request.caller.no_touch or request.before) and self.session.tracking is None
 
 
 class Group(Entry):
@@ -193,6 +186,14 @@ class Group(Entry):
             else:
                 names.append(name)
         return divided
+
+    def watches(self) -> dict[int, list[WatchedKey]]:
+        """Returns the watched keys of all members, by shard."""
+        watches: dict[int, list[WatchedKey]] = {}
+        for member in self.members:
+            for watch in member.request.watches:
+                watches.setdefault(self.owners[watch.db, watch.key], []).append(watch)
+        return watches
 
     def after_ts(self) -> int:
         """The highest timestamp that any of the clients has seen."""

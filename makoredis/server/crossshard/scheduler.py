@@ -7,12 +7,15 @@ is a member of a group commit, as `contention` decides, and begins when `window`
 * A shard's vote of no, for a full disk for example, sends the members to the other mode, which has the exact replies.
 * If members touch keys that they have not named, the run counts for nothing and the group *grows*: one with these keys,
   too, takes over its locks. So what the names were made of, a counter for example, is still the same in the next run.
+* If watches of a group fail at the shards, those members are answered, and a group of the others takes over its locks.
 """
 
 from collections.abc import Callable, Collection, Hashable, Mapping
 from functools import partial
 from typing import Final
 
+from makoredis.base.levels import SHARED_WATCHES
+from makoredis.base.marks import rare_branch
 from makoredis.cluster.net.batch_messages import Stop
 from makoredis.cluster.node import Node
 from makoredis.data.effects import Effect
@@ -25,15 +28,14 @@ from makoredis.server.crossshard.parts import Missing
 from makoredis.server.crossshard.window import Entry, Window
 from makoredis.server.crossshard.workspace import Scratch
 from makoredis.server.execute.leader import Leader
+from makoredis.server.lookup.keys import Name
 from makoredis.server.sessions.client_request import State
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.request import FETCH, NO_NANOS
 from makoredis.server.sessions.session import Session
 from makoredis.txn.coordinator.attempt import Finished, Plan, Verdict
-from makoredis.txn.messages import Part, TransactionId
+from makoredis.txn.messages import Part, TransactionId, WatchedKey
 from makoredis.txn.shard.slot_routing import decode_moved
-from resp.encode import encode
-from resp.replies import NULL_ARRAY
 
 SECONDS_MAX = 0.04
 """After running for so long, a group that fetches leaves its other members to the next one."""
@@ -144,7 +146,8 @@ class Scheduler:
         if len(member.session.unfenced) > 0 and member.session.awaits_fence(member.divided):
             self._behind_fences.append(member)
             return
-        member.may_join, member.setbacks = member.can_share(), 0
+        is_understood = len(member.request.watches) == 0 or self.node.levels.active >= SHARED_WATCHES
+        member.may_join, member.setbacks = is_understood and member.can_share(), 0
         self.contention.add(member)
 
     def has_work(self) -> bool:
@@ -269,12 +272,33 @@ class Scheduler:
         if not division.take_votes(results):
             self._fetch_instead(group)
             return None
+        if len(division.changed) > 0:
+            self._fail_watches(group, division.changed)
+            return None
+        if len(division.postponed) > 0:
+            rare_branch("watch: a block waits for the next group")
+            postponed = set(division.postponed)
+            group.members = [each for each in group.members if each not in postponed]
+            self.contention.put_back(division.postponed)
         overtakers = division.overtakers()
         for member in overtakers:
             group.members.remove(member)
             self._split(member)
         group.may_repeat = bool(overtakers)
         return None if overtakers else {}
+
+    def _fail_watches(self, group: Group, changed: set[WatchedKey]) -> None:
+        """Answers the members with a failed watch. The others keep their locks, so no write can fail theirs."""
+        members, group.members, group.may_repeat = group.members, [], True
+        for member in members:
+            if changed.isdisjoint(member.request.watches):
+                group.members.append(member)
+            else:
+                member.request.fail_watch()
+                self._end(member, Verdict.DONE)
+        if len(group.members) > 0 and group.growths < GROWTHS_MAX:
+            rare_branch("watch: a group goes on without its failed blocks")
+            self._replace(group, {name: group.owners[name] for each in group.members for name in each.names})
 
     def _fetch_instead(self, group: Group) -> None:
         members, group.members = group.members, []
@@ -287,12 +311,15 @@ class Scheduler:
         now, missing, members = self.node.now, scratch.missing, group.members
         latest = now() + SECONDS_MAX
         for count, member in enumerate(members, 1):
-            self.fetching.run(member, scratch)
+            if group.is_shared and len(member.request.watches) > 0 and not scratch.watches_hold(member.request.watches):
+                member.request.fail_watch()
+            else:
+                self.fetching.run(member, scratch)
             if count > 1 and member.request.stop == Stop.DECLINED and not member.request.count and not missing:
                 count -= 1  # those before it have used up an excerpt
-                self.contention.ran_out_of_time(members[count:])
+                self.contention.put_back(members[count:])
             elif count < len(members) and now() > latest:
-                self.contention.ran_out_of_time(members[count:])
+                self.contention.put_back(members[count:])
             elif missing.needs_all_shards():
                 for each in members[count:]:
                     self.contention.add(each)
@@ -310,9 +337,13 @@ class Scheduler:
         is_much = missing.needs_all_shards() or len(more) > NAMES_MAX
         if is_much or group.growths >= GROWTHS_MAX or not self.coordinator.liveness.hears(more.values()):
             return
+        self._replace(group, group.owners | more)
+
+    def _replace(self, group: Group, owners: dict[Name, int]) -> None:
+        """Begins a group on these keys that takes over the members and locks of one whose votes are being combined."""
         heir = Group(group.members[0])
         heir.members, group.members = group.members, []
-        heir.owners, heir.growths, heir.is_mixed = group.owners | more, group.growths + 1, group.is_mixed
+        heir.owners, heir.growths, heir.is_mixed = owners, group.growths + 1, group.is_mixed
         if group.rounds is not None:
             group.rounds.join(heir)
         self._prepare(heir, self.coordinator.combined)
@@ -342,8 +373,7 @@ class Scheduler:
         for member in members:
             member.ts = result.ts
             if verdict is Verdict.WATCH_FAILED:
-                replies = member.request.replies_of_step(0, encode(NULL_ARRAY, member.request.protocol))
-                member.request.set_result(replies, member.request.step_end(0), NO_NANOS, Stop.NONE)
+                member.request.fail_watch()
                 self._end(member, Verdict.DONE)
             elif verdict is Verdict.DONE and member.needs is not None:
                 member.needs.missing = None  # its group may have grown by that

@@ -43,6 +43,7 @@ from makoredis.server.execute.ranges import Ranges, is_building, merged_range
 from makoredis.server.execute.values import NAMED_VALUES, WEIGHT_MIN, Stored
 from makoredis.server.lookup.keys import Name
 from makoredis.server.sessions.request import Request
+from makoredis.txn.messages import WatchedKey
 from makoredis.txn.shard.awaited import AwaitedKeys
 
 NAMES_MAX = 30_000
@@ -412,6 +413,10 @@ class Scratch:
         self.notices: list[tuple[int, bytes, bytes, int]] = []
         self._before = (0, 0, 0)
         """How many effects, inverses and notices there were before the last run."""
+        self._values = values
+        self._written: set[tuple[int, bytes | None]] = set()
+        """This has the keys of the first `_written_count` effects."""
+        self._written_count = 0
 
     def _survey(self, surveys: Iterable[Surveyed]) -> dict[int, int]:
         """Makes databases whole of which all names are known. Returns the sizes of the others, if they are known."""
@@ -429,6 +434,19 @@ class Scratch:
                 for key, deadline_ms in names.deadlines:
                     database.set_deadline(key, deadline_ms)
         return {number: count for number, count in counts.items() if isinstance(self.space.by_id[number], Part)}
+
+    def watches_hold(self, watches: list[WatchedKey]) -> bool:
+        """Returns False if a watched key had changed at its leader, has expired since, or was written by a run here."""
+        for effect in self.effects[self._written_count :]:
+            self._written.add((effect.db, effect.key))
+        self._written_count = len(self.effects)
+        for watch in watches:
+            name = (watch.db, watch.key)
+            if name in self._written or watch in self._values.changed:
+                return False
+            if name in self._values.rows and self.space.databases[watch.db].is_expired(watch.key, self.access.now_ms):
+                return False
+        return True
 
     def run(self, request: Request, refusal: str | None) -> None:
         """Runs a request, behind those before. The results of all are of use only if nothing is `missing`.

@@ -35,6 +35,8 @@ class RunPart(Wire, tag=1):
     """If given, where each command stands among those of all shards. Its notices say so (`events.POSITION_SHIFT`)."""
     clients: dict[int, tuple[str, bytes]] | None = None
     """By position, the address and name of the client of each command that is not `fast`."""
+    watches: list[WatchedKey] = field(default_factory=list)
+    """The watched keys of a group commit; from feature level 10 on. Nothing runs unless all of them are unchanged."""
 
 
 class RunOnDefinitions(Wire, tag=21):
@@ -84,7 +86,7 @@ class Fetch(Wire, tag=2):
     wants_delta: bool = False
     """Whether a `Delta` is wanted too, for a replica at `known_ts`."""
     watches: list[WatchedKey] = field(default_factory=list)
-    """Of a loan: those that no longer hold are among the results."""
+    """The watched keys of a loan or a group commit. Those that have changed are among the results."""
     refuses_large: bool = False
     """Of a loan: whether the results are a refusal, in place of a large value that would have to be sent whole."""
     readers: list[Reader] | None = None
@@ -132,6 +134,8 @@ class Voted(Wire):
     """Those of the keys that clients wait for, if anything was changed."""
     is_refused: bool = False
     """A vote of no: the shard takes no writes, or a command has run into a defect. `replies` may have the error."""
+    changed: list[WatchedKey] = field(default_factory=list)
+    """Those of `RunPart.watches` that have changed. If there are any, this is a vote of no."""
 
 
 class Difference(Wire):

@@ -49,6 +49,8 @@ from makoredis.server.sessions.caller import ADMITTED, SERVER
 from makoredis.server.sessions.request import NO_NANOS, WHOLE, Request
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.turn.clock import TurnClock
+from makoredis.txn.messages import WatchedKey
+from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.slot_routing import moved
 from resp.encode import encode
 from resp.replies import Error
@@ -210,6 +212,9 @@ class Performer:
             note_changes(self.node, request, changes)
 
     def _run_part(self, access: Access, operation: RunPart) -> Voted:
+        participant = self.node.shards.leader_on(access.space)
+        if failed := _changed_among(participant, operation.watches):
+            return Voted([], [], changed=failed)
         [request] = requests_in(self.scripting, operation.batch)
         _check_known(request)
         execution = self._begin(access, request)
@@ -218,7 +223,7 @@ class Performer:
         elif execution.refusal is not None and request.is_write:
             return Voted([], [], is_refused=True)
         replies = execution.run_all(request, operation, is_decided=False)
-        names = self.node.shards.leader_on(access.space).awaited.names
+        names = participant.awaited.names
         awaited = [name for name in request.names() if name in names] if names and access.effects else []
         return Voted(replies, request.nanos, awaited)
 
@@ -248,7 +253,7 @@ class Performer:
             return Surveyed([], _NOT_LENT)
         if operation.walks is None:
             values = self._with_use_counts(access, fetch(shards, access, keys, operation.known_ts, operation.readers))
-            failed = [each for each in operation.watches if not participant.watches_hold([each])]
+            failed = _changed_among(participant, operation.watches)
             return Surveyed(values, refusal, awaited, shown_us=shown_us, changed=failed)
         delta = delta_of(shards, access, operation.known_ts) if operation.wants_delta else None
         found = survey(access, operation.walks, operation.ranges)
@@ -261,6 +266,13 @@ class Performer:
             return rows
         databases = access.space.databases
         return [changed(row, use_count=databases[row.database].use_count(row.key, access.now_ms)) for row in rows]
+
+
+def _changed_among(participant: Participant, watches: list[WatchedKey]) -> list[WatchedKey]:
+    """Returns the watched keys that were written, or have expired, since their WATCH."""
+    if len(watches) == 0 or participant.watches_hold(watches):
+        return []
+    return [each for each in watches if not participant.watches_hold([each])]
 
 
 def _expire(access: Access, names: list[tuple[int, bytes]]) -> None:

@@ -3,6 +3,9 @@
 A request takes as many whole steps as its limits allow, whichever shards they are for, so a pipeline waits for the disk
 once. It begins and ends with a step on keys: this node answers the others at once. CLIENT REPLY and CLIENT CACHING
 before a step are set aside, and run when the request is answered (`ClientRequest.asides`).
+
+On several shards, a WATCH that arrives right before its block is set aside too. Both take effect at one moment, as in
+one shard's batch, so no key can change between them and no leader has to be asked.
 """
 
 from typing import Final
@@ -87,7 +90,7 @@ class Cutter:
                 break
             kind = route.kind
             choice = self._choose(session, routes, route, argv, is_in_block, is_lone) if kind or is_special else _TAKE
-            if choice == _SET_ASIDE:
+            if choice == _SET_ASIDE or (kind == WATCH and not is_in_block and self._is_at_block(session, commands, at)):
                 asides = _with_aside(asides, len(routes), route, argv)
                 continue
             size += 0 if is_lone else _size_of(argv)
@@ -124,6 +127,14 @@ class Cutter:
 
     def _is_aside(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         return route.name in _ASIDES and self._is_permitted(session, route, argv)
+
+    def _is_at_block(self, session: Session, commands: list[list[bytes]], at: int) -> bool:
+        """Whether a WATCH is set aside. For a READONLY or a tracking client it has other effects, so it has to run."""
+        if self.slots.table.sole_shard or at + 1 == len(commands) or session.reads_here or session.tracking is not None:
+            return False
+        following = self.routes.direct.get(commands[at + 1][0]) or self.routes.find_valid(commands[at + 1])
+        is_before_block = following is not None and following.kind == MULTI
+        return is_before_block and self._is_permitted(session, self.routes.by_name["WATCH"], commands[at])
 
     def _may_join(
         self, session: Session, route: Route, argv: list[bytes], *, is_first: bool, is_in_block: bool

@@ -35,6 +35,7 @@ from makoredis.server.request.metadata import Metadata
 from makoredis.server.request.paths import Facts, after, choose
 from makoredis.server.sessions.client_request import Asides, ClientRequest, Errand, State
 from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.modes import ReplyMode
 from makoredis.server.sessions.request import AT_SHARDS, BATCH, FETCH, METADATA, REFUSAL, SNAPSHOT
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import Conditions
@@ -43,9 +44,9 @@ from makoredis.txn.coordinator.attempt import Finished, Verdict
 from makoredis.txn.messages import Part
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.shard.slot_routing import decode_moved, is_moved
-from resp.decode import split_array
+from resp.decode import end_of_reply
 from resp.encode import encode
-from resp.replies import Error
+from resp.replies import OK, Error
 
 REDIRECTIONS_MAX: Final = 3
 """So often in a row a request is sent on at once; then it waits for the next tick."""
@@ -251,17 +252,24 @@ class Router:
             self.clients.reply(session, replies, self._now)
 
     def _run_asides(self, session: Session, asides: Asides) -> bytes:
-        """Runs an answered request's CLIENT REPLY and CLIENT CACHING. Returns the replies that its client wants."""
-        wanted: list[bytes] = []
-        for at, data in enumerate(split_array(b"*%d\r\n%b" % (session.request.count, session.request.replies))):
+        """Runs the commands that an answered request has set aside. Returns the replies that its client wants."""
+        wanted, replies = list[bytes](), session.request.replies
+        left, start = len(asides), 0
+        for at in range(session.request.count):
             for route, argv in asides.get(at, []):
-                reply = self.leader.handlers.call_own(session, route, argv)
+                reply = OK if route.kind == WATCH else self.leader.handlers.call_own(session, route, argv)
                 self.accounts.count(session, route, argv, 0)
                 if reply is not NO_REPLY and not session.is_quiet():
                     wanted.append(encode(reply, session.protocol))
                 session.end_command()
+            left -= at in asides
+            if not left and session.reply_mode is ReplyMode.ON:
+                wanted.append(replies[start:])
+                break
+            end = end_of_reply(replies, start)
             if not session.is_quiet():
-                wanted.append(data)
+                wanted.append(replies[start:end])
+            start = end
             session.end_command()
         if session.tracking is not None:
             session.tracking.set_caching(False)

@@ -114,7 +114,7 @@ class ClientRequest(Request):
         self.observe: Callable[[float], None] | None = None
         """Gets the seconds that the request has taken, for the choice of the fast path."""
         self.asides: Asides | None = None
-        """By position, the CLIENT REPLY and CLIENT CACHING that came before a command. No leader sees them."""
+        """By position, the commands before it that were set aside (`request.cutter`). No leader sees them."""
         self.script_calls: list[tuple[list[bytes], bytes]] | None = None
         """For MONITOR: what its scripts have called, each with the script's command, until that is shown."""
         self.is_interleaved = False

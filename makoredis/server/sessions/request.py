@@ -15,7 +15,8 @@ from makoredis.server.lookup.reach import SELECT
 from makoredis.server.sessions.caller import Caller
 from makoredis.server.sessions.steps import Steps
 from makoredis.txn.messages import Part
-from resp.replies import OK, QUEUED
+from resp.encode import encode
+from resp.replies import NULL_ARRAY, OK, QUEUED
 
 BATCH: Final = 0
 """The paths of a request (`request.paths`); the numbers up to HOME are on the wire. This one is its leader's batch."""
@@ -197,6 +198,11 @@ class Request(Steps):
             replies.append(OK.encoded if self.routes[at].kind == SELECT else self.replies_of_step(at, error))
             at = self.step_end(at)
         self.set_result(b"".join(replies) if at else error, at, NO_NANOS, Stop.FAILED)
+
+    def fail_watch(self) -> None:
+        """Answers its first step, a block of which a watched key has changed."""
+        replies = self.replies_of_step(0, encode(NULL_ARRAY, self.protocol))
+        self.set_result(replies, self.step_end(0), NO_NANOS, NO_STOP)
 
     def logged(self) -> bytes:
         """The result as the deduplication table keeps it: an ordinary, complete one is just its replies."""

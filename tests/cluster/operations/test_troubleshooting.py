@@ -134,9 +134,9 @@ def test_a_big_key(cluster):
 
 
 def test_a_hot_key_across_shards(cluster):
-    """Both shards have one. A single hot key is never locked, because its home runs the requests."""
+    """Both shards have one, and the clients share no group commit."""
     node = cluster[1]
-    request = b"WATCH {a}unchanged\r\nMULTI\r\nINCR {a}hot\r\nINCR {b}hot\r\nEXEC\r\n"
+    request = b"CLIENT NO-TOUCH ON\r\nMULTI\r\nINCR {a}hot\r\nINCR {b}hot\r\nEXEC\r\n"
     with ExitStack() as stack:
         sockets = [stack.enter_context(socket.create_connection((node.host, node.port), 60)) for _ in range(200)]
         files = [stack.enter_context(each.makefile("rb")) for each in sockets]

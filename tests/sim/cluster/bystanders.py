@@ -28,7 +28,7 @@ TRANSFER = b"redis.call('DECR', KEYS[1]) return redis.call('INCR', KEYS[2])"
 REQUESTS = {
     "block": lambda one, other: [[b"MULTI"], [b"DECR", one], [b"INCR", other], [b"EXEC"]],
     "pipeline": lambda one, other: [[b"DECR", one], [b"INCR", other], [b"GET", one]],
-    "watch": lambda one, other: [[b"WATCH", one], [b"MULTI"], [b"DECR", one], [b"INCR", other], [b"EXEC"]],
+    "watch": lambda one, other: [[b"WATCH", one], [b"WATCH", other], *REQUESTS["block"](one, other)],
     "script": lambda one, other: [[b"EVAL", TRANSFER, b"2", one, other]],
     "read": lambda one, other: [[b"MGET", one, other]],
     "command": lambda one, other: [[b"INCR", one]],

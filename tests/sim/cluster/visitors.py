@@ -21,7 +21,7 @@ CONTENDERS = (
     "MSET {a}hot 1 {b}hot 1 {a}# 1 {b}# 1",
     "MGET {a}hot {b}# {c}#",
     "MULTI; INCR {b}hot; INCR {a}#; INCR {c}#; EXEC",
-    "WATCH {a}hot {a}#; MULTI; INCR {b}hot; INCR {b}#; EXEC",
+    "WATCH {a}hot {a}#; WATCH {b}#; MULTI; INCR {b}hot; INCR {b}#; EXEC",
     "EVAL \"redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])\" 3 {a}hot {b}# {a}#",
     "EVAL \"redis.call('INCR', ARGV[1]) return redis.call('INCR', ARGV[2])\" 1 {a}# {b}hot {b}#",
     "COPY {a}hot {b}#; RENAME {b}# {a}#",

@@ -40,7 +40,7 @@ ONE_SHARD = {
 SEVERAL_SHARDS = {
     "block": "MULTI; DECR A; INCR B; EXEC",
     "pipeline": "DECR A; INCR B; GET A",
-    "watch": "WATCH A; MULTI; DECR A; INCR B; EXEC",
+    "watch": "WATCH A; WATCH B; MULTI; DECR A; INCR B; EXEC",
     "MSET": "MSET A 1 B 1",
     "MGET": "MGET A B",
     "script": "EVAL transfer 2 A B",

@@ -16,7 +16,7 @@ LONE = "CLIENT NO-TOUCH ON"
 """Such a client's requests share no transaction."""
 KINDS = {
     "lone": lambda number: [LONE, f"MSET {{a}}{number} 1 {{b}}{number} 1"],
-    "watch": lambda number: [f"WATCH {{a}}{number}", "MULTI", f"MSET {{a}}{number} 1 {{b}}{number} 1", "EXEC"],
+    "watch": lambda number: [LONE, f"WATCH {{a}}{number}", "WATCH b", "MULTI", KINDS["lone"](number)[1], "EXEC"],
     "all keys": lambda number: ["DBSIZE"],
 }
 
@@ -173,7 +173,7 @@ def test_a_locked_key_delays_only_its_own_clients():
 READS = {
     "time": "GET a / TTL c",
     "script": "EVAL_RO return{redis.call('GET',KEYS[1]),redis.call('GET',KEYS[2])} 2 a c",
-    "watch": "WATCH a c / MULTI / GET a / GET c / EXEC",
+    "watch": "WATCH a c / WATCH a / MULTI / GET a / GET c / EXEC",
     "definitions": "MULTI / FT._LIST / GET a / GET c / EXEC",
     "streams": "READONLY / XREAD STREAMS {a}s {c}s 0 0",
     "values": "MGET a c / SUNION {a}s {c}s / DBSIZE",
@@ -196,7 +196,7 @@ def test_reads_of_settled_keys_log_nothing(kind, count, pause_ms):
     assert entry_count(world) == before and b"-ERR" not in clients[0].replies
 
 
-@pytest.mark.parametrize("before", [["CLIENT TRACKING ON"], ["WATCH c", "MULTI"], [LONE]])
+@pytest.mark.parametrize("before", [["CLIENT TRACKING ON"], ["WATCH c", "WATCH a", "MULTI"], [LONE]])
 def test_a_lone_read_borrows_a_large_value(before):
     world = SpreadWorld()
     world.ask(3, ["SADD", "a", *map(str, range(2000))], "SADD c 5 x")

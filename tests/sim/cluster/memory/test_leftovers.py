@@ -15,7 +15,7 @@ ACCOUNTED = ("RequestTable", "> Log >")
 APPEND = "redis.call('INCR', KEYS[1]) return redis.call('APPEND', KEYS[2], ARGV[1])"
 REQUESTS = {
     "block": ["MULTI", "INCR b", ["SET", "a", VALUE, "GET"], "EXEC"],
-    "watch": ["WATCH b", "MULTI", "INCR b", ["SET", "a", VALUE, "GET"], "EXEC"],
+    "watch": ["WATCH b", "WATCH a", "MULTI", "INCR b", ["SET", "a", VALUE, "GET"], "EXEC"],
     "read": ["MGET a b"],
     "rename": ["RENAME a b"],
     "script": [["EVAL", APPEND, "2", "b", "a", VALUE]],

@@ -17,7 +17,7 @@ def requests(here, lost):
         "MSET": [f"MSET {here} 1 {lost} 1"],
         "MGET": [f"MGET {here} {lost}"],
         "a block": ["MULTI", f"INCR {here}", f"INCR {lost}", "EXEC"],
-        "a watched block": [f"WATCH {here}", "MULTI", f"INCR {here}", f"INCR {lost}", "EXEC"],
+        "a watched block": [*[f"WATCH {here}"] * 2, "MULTI", f"INCR {here}", f"INCR {lost}", "EXEC"],
         "a combination": [f"SUNIONSTORE {{{here}}}set {{{lost}}}set"],
         "a script": [["EVAL", BOTH, "2", here, lost]],
         "a script with a cold key": [["EVAL", BOTH, "2", f"{{{here}}}cold", lost]],

@@ -12,7 +12,7 @@ RENEW = "redis.call('incr', KEYS[2]) return redis.call('pexpire', KEYS[1], 10000
 RENEWALS = {
     "block": ["MULTI", "PEXPIRE a 100000", "INCR b", "INCR c", "EXEC"],
     "pipeline": ["PEXPIRE a 100000", "INCR b", "INCR c"],
-    "watch": ["WATCH {c}1", "MULTI", "PEXPIRE a 100000", "INCR c", "EXEC"],
+    "watch": ["WATCH {c}1", "WATCH {c}2", "MULTI", "PEXPIRE a 100000", "INCR c", "EXEC"],
     "script": [["EVAL", RENEW, "2", "a", "c"]],
     "command": ["PEXPIRE a 100000"],
 }
