@@ -13,6 +13,7 @@ In reading order:
 * `sustained`: the cost of writes over whole checkpoint cycles. `volume`: a simulated slower disk.
 * `soak`: a long load with faults, and whether a node's needs keep rising.
 * `cache`: the hit rate under `maxmemory`.
-* `compare`, `costs`, `sweep`, `sweep_cases`, `dead_weight`: single commands beside redis-server.
+* `feature_cases`, `features`: the CPU time of all kinds of use beside redis-server. `costs`: memory.
+* `compare`, `sweep`, `sweep_cases`, `dead_weight`: single commands on several nodes, at several sizes, and so on.
 * `options`, `cli`: the command.
 """

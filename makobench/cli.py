@@ -16,7 +16,7 @@ from itertools import product
 import msgspec
 import redis
 
-from makobench import costs, dead_weight, options, report, results, sustained, sweep
+from makobench import costs, dead_weight, features, options, report, results, sustained, sweep
 from makobench.cache import Cache
 from makobench.compare import Comparison
 from makobench.console import BenchError, log
@@ -25,7 +25,6 @@ from makobench.driver import Load
 from makobench.run import Run, fitted
 from makobench.scale import Scale
 from makobench.servers import (
-    REDIS_DURABILITY,
     Deployment,
     read_topology,
     start_makoredis,
@@ -254,9 +253,8 @@ def _scale(given: Namespace) -> bool:
 def _compare(given: Namespace) -> bool:
     comparison = Comparison(given.makoredis, given.rounds, given.requests, given.clients, given.row)
     if given.memory:
-        sizes = costs.bytes_per_key(given.keys, given.makoredis)
-        head = (f"{given.keys:,} keys of 16 bytes, values of 3", "resident bytes per key")
-        print(report.table(head, [(name, f"{size:.0f}") for name, size in sizes.items()]), end="\n\n", flush=True)
+        sizes = {kind: costs.bytes_per_key(kind, given.keys, given.makoredis) for kind in costs.KINDS}
+        print(costs.memory_table(sizes), end="\n\n", flush=True)
     cells = []
     if given.big and given.row in ("", "collections"):
         cells = sweep.measure(given.makoredis, given.beside, given.sizes, given.rounds, given.rows)
@@ -269,8 +267,6 @@ def _compare(given: Namespace) -> bool:
     if given.shards:
         print(comparison.shards(), flush=True)
     if not (given.memory or given.big or given.cluster or given.shards):
-        depths = [given.pipeline] if given.pipeline else [1, 16]
-        for durability in [given.only] if given.only else REDIS_DURABILITY:
-            for table in comparison.single_node(durability, given.rows, depths):
-                print(table, flush=True)
+        uses = features.Features(given.makoredis, given.makoctl, given.rounds, given.only)
+        print(features.report(uses.measure(given.rows)))
     return not sweep.faults(cells)

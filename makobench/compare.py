@@ -1,7 +1,7 @@
-"""Single commands beside redis-server, mostly by redis-benchmark: `makobench compare`, which `make bench` runs.
+"""SET and GET on several nodes, mostly by redis-benchmark: `makobench compare --cluster` and `--shards`.
 
 The servers run at the same time and take turns in rounds, so that noise hits both; the medians are compared. Keys are
-drawn from 100,000 and values have 100 bytes. Most of redis-benchmark's rows for collections use one key regardless.
+drawn from 100,000 and values have 100 bytes.
 """
 
 import csv
@@ -9,7 +9,7 @@ import os
 import shutil
 import subprocess
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
@@ -21,24 +21,18 @@ from time import monotonic
 
 from makobench.connections import Call, Connections
 from makobench.console import BenchError, Progress
-from makobench.costs import side_by_side
 from makobench.machine import cpu_seconds
 from makobench.report import milliseconds, table
 from makobench.request import Command, prepare
-from makobench.servers import REDIS_DURABILITY, Deployment, require_running, start_makoredis, start_redis, topology_of
+from makobench.servers import Deployment, require_running, start_makoredis, start_redis, topology_of
 from makobench.target import REPLY_SECONDS
 
-ROWS = (
-    "ping_inline,ping_mbulk,set,get,incr,lpush,rpush,lpop,rpop,sadd,hset,spop,zadd,zpopmin,"
-    "lrange_100,lrange_300,lrange_500,lrange_600,mset"
-)
-ROWS_WITH_LOG = "set,get,incr,lpush,hset"
 KEYS = 100_000
 VALUE = "x" * 100
 ONE_SHARD_KEY = "{b}:__rand_int__"
 
-Figures = dict[str, tuple[float, float]]
-"""By row: requests per second, and the 99th percentile in milliseconds."""
+Figures = tuple[float, float]
+"""Requests per second, and the 99th percentile in milliseconds."""
 
 
 @dataclass(frozen=True)
@@ -57,14 +51,6 @@ class Comparison:
     clients: int
     wanted_row: str = ""
     """A title, or a part of several."""
-
-    def single_node(self, durability: str, rows: str, depths: Sequence[int]) -> Iterator[str]:
-        with side_by_side(durability, self.program) as pair:
-            for depth in depths:
-                tests = rows or (ROWS if durability == "memory" else ROWS_WITH_LOG)
-                title = f"{durability} beside {' '.join(REDIS_DURABILITY[durability])}, -P {depth}"
-                measure = partial(self._benchmark, self.requests, depth, ("-t", tests))
-                yield self._table(title, [Row("", pair, measure, 0)])
 
     def replicas(self, processor: int | None) -> str:
         """Three replicas beside one redis-server that syncs, and beside one with two replicas and WAIT."""
@@ -120,7 +106,7 @@ class Comparison:
         rows = list(csv.DictReader(done.stdout.splitlines()))
         if done.returncode or not rows:
             raise BenchError(f"redis-benchmark {' '.join(words)} measured nothing. {done.stderr.strip()}")
-        return {row["test"].split(" (")[0]: (float(row["rps"]), float(row["p99_latency_ms"])) for row in rows}
+        return float(rows[0]["rps"]), float(rows[0]["p99_latency_ms"])
 
     def _set_and_wait(self, depth: int, replicas: int, deployment: Deployment) -> Figures:
         """Pipelines of SETs, which redis-server gets with a WAIT at the end. redis-benchmark cannot send that."""
@@ -142,21 +128,19 @@ class Comparison:
                 latencies += [monotonic() - call.started for call in calls]
                 idle = [call.client for call in calls]
             rate = len(latencies) * depth / (monotonic() - started)
-        return {"": (rate, 1000 * sorted(latencies)[len(latencies) * 99 // 100])}
+        return rate, 1000 * sorted(latencies)[len(latencies) * 99 // 100]
 
     def _table(self, title: str, rows: list[Row]) -> str:
-        """A row without a title stands for all those that its measurement names."""
         samples: defaultdict[str, tuple[list[tuple[float, ...]], ...]] = defaultdict(lambda: ([], []))
         progress = Progress(title)
         for row in rows:
             for number in range(1, self.rounds + 1):
                 for side, deployment in enumerate(row.pair):
-                    progress.show(f"{row.title} round {number} of {self.rounds}".strip())
+                    progress.show(f"{row.title} round {number} of {self.rounds}")
                     before = _cpu_seconds(deployment)
                     figures = row.measure(deployment)
-                    cpu_us = [1e6 * (_cpu_seconds(deployment) - before) / row.requests] if row.requests else []
-                    for name, (rate, p99) in figures.items():
-                        samples[row.title or name][side].append((rate, p99, *cpu_us))
+                    cpu_us = 1e6 * (_cpu_seconds(deployment) - before) / row.requests
+                    samples[row.title][side].append((*figures, cpu_us))
         lines = []
         for name, sides in samples.items():
             (rate, p99, *cpu), (other, other_p99, *other_cpu) = ([median(c) for c in zip(*side)] for side in sides)
@@ -164,7 +148,7 @@ class Comparison:
             costs = (f"{cost:.1f}" for cost in (*cpu, *other_cpu))
             lines.append((name, *rates, milliseconds(p99), milliseconds(other_p99), *costs))
         mine, theirs = (deployment.name for deployment in rows[0].pair)
-        head = [title, f"{mine}/s", f"{theirs}/s", "ratio", "p99 ms", theirs, "CPU µs", theirs][: len(lines[0])]
+        head = [title, f"{mine}/s", f"{theirs}/s", "ratio", "p99 ms", theirs, "CPU µs", theirs]
         return f"{table(head, lines)}\n{self.clients} clients, {KEYS:,} keys, medians of {self.rounds} rounds\n"
 
 

@@ -74,7 +74,9 @@ def parser() -> argparse.ArgumentParser:
     _add_scale(commands.add_parser("scale", help="more nodes, more workers, adding and healing a node, Paxos"))
     _add_steady(commands.add_parser("steady", help="p99 at a low rate during each background job, beside redis-server"))
     _add_soak(commands.add_parser("soak", help="a long load with faults, which fails if a node's needs keep rising"))
-    _add_compare(commands.add_parser("compare", help="single commands beside redis-server, by redis-benchmark"))
+    _add_compare(
+        commands.add_parser("compare", help="the CPU time of all kinds of use, or memory, beside redis-server")
+    )
     return top
 
 
@@ -214,13 +216,12 @@ def _add_soak(parser: argparse.ArgumentParser) -> None:
 
 def _add_compare(parser: argparse.ArgumentParser) -> None:
     add, count = parser.add_argument, _number(int)
-    add("--only", choices=tuple(REDIS_DURABILITY), help="this durability, instead of all three")
-    add("--rows", default="", help="redis-benchmark's tests, or parts of the titles of --big, with commas between them")
+    add("--only", choices=tuple(REDIS_DURABILITY), default="sync", help="the durability of both servers" + _DEFAULT)
+    add("--rows", default="", help="parts of the titles of the rows to measure, with commas between them")
     add("--rounds", type=count, default=3)
-    add("--requests", type=count, default=100_000)
-    add("--clients", type=count, default=50)
-    add("--pipeline", type=count, help="only this depth, instead of 1 and 16")
-    add("--memory", action="store_true", help="bytes per small key")
+    add("--requests", type=count, default=100_000, help="for --cluster and --shards")
+    add("--clients", type=count, default=50, help="for --cluster and --shards")
+    add("--memory", action="store_true", help="bytes per key of several kinds, after a load and after a restart")
     add("--keys", type=count, default=1_000_000, help="for --memory")
     add("--big", action="store_true", help="CPU time per command at several sizes, and beside dead weight")
     add("--beside", type=shlex.split, default=[], metavar="COMMAND", help="for --big: starts another build to compare")
@@ -232,3 +233,4 @@ def _add_compare(parser: argparse.ArgumentParser) -> None:
     add("--row", default="", help=text)
     add("--processor", type=_number(int, 0), help="for --cluster: the core that the leader is kept on")
     _add_program(parser)
+    _add_makoctl(parser)

@@ -124,14 +124,24 @@ def installed_makoctl() -> list[str]:
 
 @contextmanager
 def start_makoredis(
-    name: str, topology: Topology, program: Sequence[str], spares: int = 0, sync_ms: float = 0.0
+    name: str,
+    topology: Topology,
+    program: Sequence[str],
+    spares: int = 0,
+    sync_ms: float = 0.0,
+    ports: dict[str, int] | None = None,
 ) -> Iterator[Deployment]:
-    """Runs the nodes until the end of the block. Clients connect to those that lead a shard."""
+    """Runs the nodes until the end of the block. Clients connect to those that lead a shard.
+
+    Args:
+        ports: further ports of the first node, by their keys in a configuration file.
+    """
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="makobench-")))
         program = [*stack.enter_context(slow_syncs(sync_ms)), *program]
         topology, file = _relocated(topology, folder, stack), folder / "topology.yml"
         members = topology["nodes"]
+        next(iter(members.values())).update(ports or {})
         for number in range(len(members), len(members) + spares):
             members[f"spare{number + 1}"] = {"id": number + 1, "join": True, **_place(folder, number, stack)}
         file.write_text(yaml.safe_dump(topology, sort_keys=False), encoding="utf-8")
@@ -182,7 +192,7 @@ def _relocated(topology: Topology, folder: Path, stack: ExitStack) -> Topology:
 
 
 def _place(folder: Path, number: int, stack: ExitStack) -> dict[str, object]:
-    ports = {"port": _reserve_port(stack), "peer_port": _reserve_port(stack)}
+    ports = {"port": reserve_port(stack), "peer_port": reserve_port(stack)}
     return {**ports, "host": HOST, "dir": str(folder / str(number))}
 
 
@@ -245,7 +255,7 @@ def start_redis(
         nodes: list[Node] = []
         program = [*stack.enter_context(slow_syncs(sync_ms)), "redis-server"]
         for number in range(1 + replicas):
-            folder, port = stack.enter_context(tempfile.TemporaryDirectory(prefix="makobench-")), _reserve_port(stack)
+            folder, port = stack.enter_context(tempfile.TemporaryDirectory(prefix="makobench-")), reserve_port(stack)
             words = [*program, "--bind", HOST, "--port", str(port), "--dir", folder, "--save", ""]
             words += [*REDIS_DURABILITY[durability], *options]
             if nodes:
@@ -300,14 +310,14 @@ def _has_caught_up(client: Any) -> bool:
 def _reserve_ports(stack: ExitStack, count: int) -> int:
     """The first of several that are `WORKER_PORT_STEP` apart."""
     while True:
-        first = _reserve_port(stack)
+        first = reserve_port(stack)
         with suppress(OSError, OverflowError):
             for number in range(1, count):
-                _reserve_port(stack, first + WORKER_PORT_STEP * number)
+                reserve_port(stack, first + WORKER_PORT_STEP * number)
             return first
 
 
-def _reserve_port(stack: ExitStack, port: int = 0) -> int:
+def reserve_port(stack: ExitStack, port: int = 0) -> int:
     """A port that stays bound, so that nobody else is given it. The server can bind it too, with SO_REUSEADDR."""
     holder = stack.enter_context(socket.socket())
     holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

@@ -24,8 +24,9 @@ import msgspec
 
 from makobench import machine, results
 from makobench.console import BenchError, log
-from makobench.costs import COLLECTION_KEYS, bytes_per_collection, bytes_per_key
+from makobench.costs import COLLECTION_KEYS, KINDS, bytes_per_collection, bytes_per_key
 from makobench.driver import Load
+from makobench.features import Costs, Features
 from makobench.followers import lags_ms
 from makobench.quiet import wait_until_quiet
 from makobench.report import problems, results_table
@@ -34,6 +35,7 @@ from makobench.run import Run
 from makobench.servers import (
     REPLICATED_REDIS,
     Deployment,
+    installed_makoctl,
     start_makoredis,
     start_redis,
     start_replicated_redis,
@@ -53,7 +55,7 @@ ROUNDS_FOLDER = "rounds"
 STEP_SECONDS_MAX = 120
 DISKS = "disks"
 EXPERIMENTS = (
-    *(DISKS, "memory", "simulated", "overload", "soak", "applications"),
+    *(DISKS, "memory", "simulated", "features", "overload", "soak", "applications"),
     *("tpcc", "failover", "followers", "compiler", "geo", "micro"),
 )
 """The suite runs them in this order. The README needs the first three."""
@@ -68,6 +70,7 @@ HEADLINE = (REDIS, "one node", REPLICATED_REDIS, "three replicas")
 HEADLINE_SECONDS = 5.0
 SERVERS = (*HEADLINE, "three shards")
 KEYS = 10_000
+MEMORY_KEYS = 1_000_000
 DISKS_SYNC_MS = (0.0, 2.0)
 OVERLOAD_CLIENTS = {50: 1.5, 1000: 1.5, 3000: 2.0, 9000: 4.0}
 """The seconds for each number of clients. Many clients wait long for a reply, so they are measured for longer."""
@@ -94,7 +97,8 @@ class Summary(msgspec.Struct):
     failures: list[str] = []
     """Each begins with its experiment's name."""
     memory_keys: int = 0
-    bytes_per_key: dict[str, float] = {}
+    bytes_per_key: dict[str, list[float]] = {}
+    """By kind, the figures of `costs.bytes_per_key`."""
     only: str = ""
     """The chosen experiments, with spaces between them; empty for all."""
     date: str = ""
@@ -104,6 +108,7 @@ class Summary(msgspec.Struct):
     lags_ms: dict[str, list[tuple[float, float]]] = {}
     simulated: dict[str, dict[int, tuple[float, float]]] = {}
     """By load and number of nodes, thousands of requests a second and the p99 in ms."""
+    features: Costs = {}
     soak_round_seconds: float = 0.0
     soak_curves: Curves = {}
 
@@ -166,9 +171,13 @@ class Suite:
             "geo": self._geo_steps(),
             "micro": self._micro_steps(),
         }
-        others = {"memory": self._measure_memory, "soak": self._soak, "followers": self._measure_followers}
+        others = {"features": self._measure_features, "soak": self._soak, "followers": self._measure_followers}
         for experiment in (name for name in EXPERIMENTS if name in (self.only or EXPERIMENTS)):
-            if experiment in others:
+            if experiment == "memory":
+                for kind in KINDS:
+                    yield f"memory, {kind}", partial(self._measure_memory, kind)
+                yield "memory, collections", self._measure_collections
+            elif experiment in others:
                 yield experiment, others[experiment]
             elif experiment in steps:
                 for step in steps[experiment]:
@@ -177,9 +186,15 @@ class Suite:
                 for nodes in SIMULATED_NODES[: 2 if self.is_quick else None]:
                     yield f"{experiment}, nodes: {nodes}", partial(self._simulate, nodes)
 
-    def _measure_memory(self) -> None:
-        self.summary.memory_keys = self._size(200_000)
-        self.summary.bytes_per_key = bytes_per_key(self.summary.memory_keys, self.program)
+    def _measure_features(self) -> None:
+        features = Features(self.program, installed_makoctl(), 1 if self.is_quick else ROUNDS)
+        self.summary.features = features.measure("GET,MSET" if self.is_quick else "")
+
+    def _measure_memory(self, kind: str) -> None:
+        self.summary.memory_keys = MEMORY_KEYS // 100 if self.is_quick else MEMORY_KEYS
+        self.summary.bytes_per_key[kind] = bytes_per_key(kind, self.summary.memory_keys, self.program)
+
+    def _measure_collections(self) -> None:
         self.summary.bytes_per_collection = bytes_per_collection(self._size(COLLECTION_KEYS), self.program)
 
     def _measure_followers(self) -> None:

@@ -10,7 +10,7 @@ from statistics import mean
 
 import msgspec
 
-from makobench import followers, plots, results, soak, suite
+from makobench import costs, features, followers, plots, results, soak, suite
 from makobench.driver import TIMELINE_SECONDS
 from makobench.report import milliseconds, options_text, table
 from makobench.results import Result
@@ -148,6 +148,7 @@ class Figures:
             DISKS: lambda: self._disks() | self._readme(),
             "memory": self._memory,
             "simulated": self._simulated,
+            "features": self._features,
             "overload": self._overload,
             "soak": self._soak,
             "applications": self._applications,
@@ -253,16 +254,20 @@ class Figures:
         }
 
     def _memory(self) -> Values:
-        mine, theirs = (self.summary.bytes_per_key.get(name) for name in ("makoredis", REDIS))
+        sizes = self.summary.bytes_per_key
         packed = self.summary.bytes_per_collection
-        rows = [[name, *(f"{size:,.0f}" for size in sizes)] for name, sizes in packed.items()]
+        rows = [[name, *(f"{size:,.0f}" for size in pair)] for name, pair in packed.items()]
         return {
             "memory_keys": str(self.summary.memory_keys),
-            "memory_bytes": f"{mine:.0f}" if mine else MISSING,
-            "memory_redis_bytes": f"{theirs:.0f}" if theirs else MISSING,
-            "memory_ratio": f"{mine / theirs:.1f}" if mine and theirs else MISSING,
+            "memory_table": costs.memory_table(sizes) if sizes else MISSING,
+            "memory_ratio": span(f"{own / max(other, 1):.1f}" for own, other, *_ in sizes.values())
+            if sizes
+            else MISSING,
             "packed_table": table(("collection", "makoredis", REDIS), rows) if rows else MISSING,
         }
+
+    def _features(self) -> Values:
+        return {"features_table": features.report(self.summary.features) if self.summary.features else MISSING}
 
     def _simulated(self) -> Values:
         found = self.summary.simulated

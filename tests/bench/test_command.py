@@ -233,8 +233,9 @@ def test_the_suite_goes_on_after_a_failure(tmp_path):
 @pytest.mark.parametrize(
     ("words", "row"),
     [
-        ("--memory --keys 1000", "makoredis"),
-        ("--only memory --rows set,get --pipeline 4", "GET"),
+        pytest.param("--memory --keys 1000", "hashes of six fields", marks=pytest.mark.long),
+        ("--only memory --rows mset,tls,/ready", "TLS connection with a login"),
+        pytest.param("", "import of 20 MB", marks=pytest.mark.long),
         pytest.param("--cluster", "16 SET, WAIT 2", marks=pytest.mark.long),
         pytest.param("--shards --row GET", "GET", marks=pytest.mark.long),
         ("--big --row collections --sizes 10 --rows ZCARD", "zset: ZCARD big"),

@@ -81,15 +81,27 @@ def test_a_failed_measurement_costs_only_its_own_figures(tmp_path, failure):
 
 
 def test_a_repeated_experiment_replaces_only_its_figures_and_failures(tmp_path):
-    failures, sizes = ["disks, one node: hung", "soak: hung"], {"makoredis": 250, REDIS: 100}
+    failures, sizes = ["disks, one node: hung", "soak: hung"], {"ids": [250, 100, 60, 80]}
     store(tmp_path / "all", Summary("first", failures=failures, bytes_per_key=sizes, commit="old"), disks=headline())
     page = generate(tmp_path / "all", tmp_path / "docs")
     assert "| one node | 510 · 0.51 |" in page and "one node: hung" in page
     store(tmp_path / "again", Summary("second", only=DISKS, commit="new"), disks=headline(3))
     page = generate(tmp_path / "again", tmp_path / "docs")
     assert "| one node | 1,530 · 1.53 |" in page and "one node: hung" not in page
-    for text in ("2.5 times redis-server's", "soak: hung", "one run of `first`", "Those of `disks` come from `second`"):
+    assert "one run of `first`" in page
+    for text in ("| ids | 250 | 100 | 2.50 | 60 | 80 | 0.75 |", "soak: hung", "Those of `disks` come from `second`"):
         assert text in page
+
+
+def test_the_pages_have_the_mean_of_the_features_and_the_range_of_memory(tmp_path):
+    shutil.copy(ROOT / "README.md", tmp_path)
+    costs = {"GET": (10.0, 10.0), "KEYS": (400.0, 100.0), "JSON.SET": (30.0, 0.0)}
+    sizes = {"ids": [50, 100, 40, 100], "noise": [120, 100, 90, 100]}
+    store(tmp_path / "results", Summary("makobench suite", features=costs, bytes_per_key=sizes))
+    page = generate(tmp_path / "results", tmp_path / "docs")
+    assert "| KEYS | 400.0 | 100.0 | 4.00 | | JSON.SET | 30.0 | no module |" in page
+    assert "mean of 2 ratios is **2.00**. The highest are: KEYS, 4.0; GET, 1.0." in page
+    assert "[0.5 to 1.2 times the memory]" in generate(tmp_path / "results", tmp_path / "docs", "README.md")
 
 
 def test_the_leaders_cpu_time_is_shown_beside_that_of_all_nodes(tmp_path):
