@@ -8,8 +8,8 @@ local core = ...
 
 local type, pairs, next, rawget, select, tonumber = type, pairs, next, rawget, select, tonumber
 local floor, huge, concat = math.floor, math.huge, table.concat
-local byte, char, find, format, gsub, lower, match, sub =
-  string.byte, string.char, string.find, string.format, string.gsub, string.lower, string.match, string.sub
+local byte, char, format, lower, sub = string.byte, string.char, string.format, string.lower, string.sub
+local find, gsub, match = core.find, core.gsub, core.match
 local fail, argument_error, null, check_string = core.fail, core.argument_error, core.null, core.check_string
 local setmetatable, raw_metatable = setmetatable, debug.getmetatable
 
@@ -21,15 +21,14 @@ for code = 0, 31 do
   ESCAPES[char(code)] = ESCAPES[char(code)] or format("\\u%04x", code)
 end
 local ESCAPED = '[%z\1-\31"\\/\127]'
+local UNESCAPED = '^[^%z\1-\31"\\/\127]*'
 
-local function quote(text)
-  if find(text, ESCAPED) then
-    text = gsub(text, ESCAPED, ESCAPES)
-  end
-  return '"' .. text .. '"'
+local function escaped(text)
+  local _, stop = find(text, UNESCAPED)
+  return stop == #text and text or (gsub(text, ESCAPED, ESCAPES))
 end
 
--- encoding; `out` holds the pieces, each function returns how many there are
+-- encoding; `out` holds the pieces, and `out.keys` the text of each key. A function returns the number of pieces.
 
 local encode_value
 
@@ -38,7 +37,9 @@ local function refuse(value, reason)
 end
 
 local function number_text(settings, number)
-  if number ~= number or number == huge or number == -huge then
+  if number % 1 == 0 and number > 0 and number < 1e14 and settings.encode_number_precision == 14 then
+    return format("%d", number)  -- the same digits, several times faster
+  elseif number ~= number or number == huge or number == -huge then
     if settings.encode_invalid_numbers == 0 then
       refuse(number, "must not be NaN or Inf")
     elseif settings.encode_invalid_numbers == 2 then
@@ -86,9 +87,10 @@ local function encode_array(settings, out, length, items, count, depth)
   return length + 1
 end
 
-local function key_text(settings, key)
+local function key_text(settings, keys, key)
   if type(key) == "string" then
-    return quote(key) .. ":"
+    keys[key] = '"' .. escaped(key) .. '":'
+    return keys[key]
   elseif type(key) == "number" then
     return '"' .. number_text(settings, key) .. '":'
   end
@@ -96,10 +98,10 @@ local function key_text(settings, key)
 end
 
 local function encode_object(settings, out, length, fields, depth)
-  local separator = "{"
+  local separator, keys = "{", out.keys
   for key, value in next, fields do
     out[length + 1] = separator
-    out[length + 2] = key_text(settings, key)
+    out[length + 2] = keys[key] or key_text(settings, keys, key)
     length = encode_value(settings, out, length + 2, value, depth)
     separator = ","
   end
@@ -110,7 +112,8 @@ end
 function encode_value(settings, out, length, value, depth)
   local kind = type(value)
   if kind == "string" then
-    value = quote(value)
+    out[length + 1], out[length + 2], out[length + 3] = '"', escaped(value), '"'
+    return length + 3
   elseif kind == "number" then
     value = number_text(settings, value)
   elseif kind == "boolean" then
@@ -192,8 +195,9 @@ end
 
 -- A string whose quote stands before `at`. Returns it and the position behind it, or nil, what is wrong and where.
 local function read_string(text, at)
-  local stop = find(text, '["\\%z]', at)
-  if stop and byte(text, stop) == 34 then
+  local _, stop = find(text, '^[^"\\%z]*', at)
+  stop = stop + 1
+  if byte(text, stop) == 34 then
     return sub(text, at, stop - 1), stop + 1
   end
   local pieces, count = {}, 0
@@ -260,10 +264,10 @@ local function is_invalid_number(text, at)
 end
 
 local function read_number(settings, text, at)
-  local _, stop = find(text, "^-?%d+", at)
-  local code = stop and byte(text, stop + 1)
+  local digits, stop = match(text, "^(-?%d+%.?%d*)()", at)
+  local code = stop and byte(text, stop)
   if settings.decode_invalid_numbers and stop and (code == 44 or code == 125 or code == 93 or code == nil) then
-    return tonumber(sub(text, at, stop)), stop + 1
+    return tonumber(digits), stop
   end
   local number
   if settings.decode_invalid_numbers or not is_invalid_number(text, at) then
@@ -331,6 +335,23 @@ local function decode_array(settings, text, at, depth)
   end
 end
 
+-- Reads a key that has escapes, or spaces behind it. Returns it and the position behind its colon.
+local function read_key(settings, text, at)
+  local code, key, stop
+  code, at = skip_space(text, at)
+  if code == 34 then
+    key, stop = read_string(text, at + 1)
+  end
+  if not key then
+    unexpected(settings, "object key string", text, code, at)
+  end
+  code, at = skip_space(text, stop)
+  if code ~= 58 then
+    unexpected(settings, "colon", text, code, at)
+  end
+  return key, at + 1
+end
+
 local function decode_object(settings, text, at, depth)
   descend(settings, depth, at)
   local fields = {}
@@ -340,18 +361,11 @@ local function decode_object(settings, text, at, depth)
     return fields, at + 1
   end
   while true do
-    local key, stop
-    if code == 34 then
-      key, stop = read_string(text, at + 1)
-    end
+    local key, stop = match(text, '^[ \t\r\n]*"([^"\\%z]*)":()', at)
     if not key then
-      unexpected(settings, "object key string", text, code, at)
+      key, stop = read_key(settings, text, at)
     end
     code, at = skip_space(text, stop)
-    if code ~= 58 then
-      unexpected(settings, "colon", text, code, at)
-    end
-    code, at = skip_space(text, at + 1)
     fields[key], at = decode_value(settings, text, code, at, depth)
     code, at = skip_space(text, at)
     if code == 125 then
@@ -359,7 +373,7 @@ local function decode_object(settings, text, at, depth)
     elseif code ~= 44 then
       unexpected(settings, "comma or object end", text, code, at)
     end
-    code, at = skip_space(text, at + 1)
+    at = at + 1
   end
 end
 
@@ -452,7 +466,7 @@ local function new_library()
     if select("#", ...) ~= 1 then
       argument_error(1, "expected 1 argument")
     end
-    local out = {}
+    local out = { keys = {} }
     local length = encode_value(settings, out, 0, (...), 0)
     return length == 1 and out[1] or concat(out, "", 1, length)
   end

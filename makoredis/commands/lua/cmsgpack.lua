@@ -66,10 +66,13 @@ local function number_text(number)
   return "\203" .. pack_double(number)
 end
 
-local function string_header(length)
-  if length < 32 then
-    return char(0xA0 + length)
-  elseif length <= 255 then
+local SHORT_HEADERS = {}
+for length = 0, 31 do
+  SHORT_HEADERS[length] = char(0xA0 + length)
+end
+
+local function long_string_header(length)
+  if length <= 255 then
     return char(0xD9, length)
   elseif length <= 65535 then
     return "\218" .. big_endian_16(length)
@@ -91,7 +94,7 @@ local function measure(items)
   local count, largest, is_array = 0, 0, true
   for key in next, items do
     count = count + 1
-    if type(key) ~= "number" or key <= 0 or floor(key) ~= key or key > 2147483647 then
+    if not is_array or type(key) ~= "number" or key <= 0 or key % 1 ~= 0 or key > 2147483647 then
       is_array = false
     elseif key > largest then
       largest = key
@@ -121,7 +124,7 @@ end
 function pack_value(out, length, value, level)
   local kind = type(value)
   if kind == "string" then
-    out[length + 1] = string_header(#value)
+    out[length + 1] = SHORT_HEADERS[#value] or long_string_header(#value)
     out[length + 2] = value
     return length + 2
   elseif kind == "number" then
@@ -185,8 +188,11 @@ end
 local unpack_value
 
 local function unpack_string(text, at, length)
-  need(text, at + length - 1)
-  return sub(text, at, at + length - 1), at + length
+  local after = at + length
+  if after > #text + 1 then
+    missing()
+  end
+  return sub(text, at, after - 1), after
 end
 
 local function unpack_array(text, at, count)

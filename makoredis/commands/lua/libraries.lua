@@ -31,6 +31,8 @@ local unpack, type = unpack, type
 local REPETITIONS_MAX = 10000
 
 local find, match, gmatch, gsub = string.find, string.match, string.gmatch, string.gsub
+-- The libraries' own patterns are short, so they need none of the checks below.
+core.find, core.match, core.gsub = find, match, gsub
 
 -- C's matcher takes a piece of the stack for each repetition in a pattern: with some 50,000 the process would end.
 local function check_pattern(...)
