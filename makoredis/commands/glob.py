@@ -40,6 +40,26 @@ def matcher(pattern: bytes) -> Matcher:
     return _compile(pattern).match
 
 
+def matching(pattern: bytes, texts: list[bytes]) -> list[bytes]:
+    """Returns the texts that match. The literal ends of the pattern are compared first, and often decide alone."""
+    if pattern == b"*":
+        return texts
+    prefix, middle, suffix = _ends(pattern)
+    length_min = max(1, len(prefix) + len(suffix)) if pattern else 0
+    found = [text for text in texts if text.startswith(prefix) and text.endswith(suffix) and len(text) >= length_min]
+    return found if middle == b"*" or len(found) == 0 else list(filter(matcher(pattern), found))
+
+
+def _ends(pattern: bytes) -> tuple[bytes, bytes, bytes]:
+    """Cuts a pattern into literal bytes, a part that is not literal, and literal bytes again."""
+    start, stop = 0, len(pattern)
+    while start < stop and pattern[start] not in (_STAR, _QUESTION, _OPEN, _ESCAPE):
+        start += 1
+    if pattern.find(b"[", start) < 0 and pattern.find(b"\\", start) < 0:  # or the end might belong to them
+        stop = max(start, pattern.rfind(b"*") + 1, pattern.rfind(b"?") + 1)
+    return pattern[:start], pattern[start:stop], pattern[stop:]
+
+
 def matches(pattern: bytes, text: bytes, ignores_case: bool = False) -> bool:
     """Whether a text matches. Ignoring the case is for ASCII names (CONFIG GET)."""
     if ignores_case:

@@ -9,7 +9,7 @@ many keys keeps them in that order (`ScanDict`).
 from typing import Any
 
 from makoredis.base.ids import SLOT_COUNT
-from makoredis.commands.glob import matcher, slot_of_pattern
+from makoredis.commands.glob import matching, slot_of_pattern
 from makoredis.commands.registry import command
 from makoredis.commands.scan_options import ScanOptions, parse_cursor, parse_scan_options
 from makoredis.data.access import Access
@@ -32,8 +32,8 @@ def scan(access: Access, cursor: bytes, *options: bytes) -> list[Any]:
         return reply
     access.walk(chosen.pattern)
     following, keys = _scan_slots(access, start, chosen)
-    if chosen.matches is not None:
-        keys = list(filter(chosen.matches, keys))
+    if chosen.pattern is not None:
+        keys = matching(chosen.pattern, keys)
     if chosen.type_name is not None:
         keys = [key for key in keys if _type_name(access, key) == chosen.type_name]
     if access.database.deadline_count:
@@ -78,9 +78,7 @@ def keys(access: Access, pattern: bytes) -> list[bytes]:
     access.walk(None if pattern == b"*" else pattern)
     database = access.database
     only = None if pattern == b"*" else slot_of_pattern(pattern)
-    found = list(database.keys() if only is None else database.slot_keys(only))
-    if pattern != b"*":
-        found = list(filter(matcher(pattern), found))
+    found = matching(pattern, list(database.keys() if only is None else database.slot_keys(only)))
     if database.deadline_count:
         found = [key for key in found if not access.has_expired(key)]
     return found

@@ -2,6 +2,7 @@
 
 import time
 import tracemalloc
+from itertools import product
 
 import pytest
 from hypothesis import given
@@ -62,6 +63,12 @@ _ALPHABET = st.sampled_from([b"a", b"b", b"*", b"?", b"[", b"]", b"^", b"-", b"\
 def test_compiled_and_stepwise_agree(pattern: bytes, text: bytes) -> None:
     stepwise = pattern == b"*" or glob._matches_stepwise(list(glob._tokens(pattern)), text)
     assert bool(glob.matcher(pattern)(text)) == stepwise
+
+
+def test_a_list_is_filtered_as_each_text_is_matched() -> None:
+    texts = [bytes(each) for length in range(5) for each in product(b"ab]", repeat=length)]
+    for pattern in (bytes(each) for length in range(5) for each in product(b"ab*?[]\\", repeat=length)):
+        assert glob.matching(pattern, texts) == list(filter(glob.matcher(pattern), texts)), pattern
 
 
 @pytest.mark.parametrize(
