@@ -32,6 +32,7 @@ from makoredis.storage.layout import (
     log_base_key,
     log_key,
     log_key_index,
+    long_crc32,
     seal,
     shard_range,
     table_range,
@@ -55,7 +56,7 @@ def encode_record(shard: ShardId, entry: Entry, previous_term: int) -> Op:
     """The row of one entry."""
     key, payload = log_key(shard, entry.index), entry.payload
     header: bytes = _pack_fields(entry.term, previous_term, entry.kind)
-    checksum: int = _crc32(payload, _crc32(key + header))
+    checksum: int = long_crc32(payload, _crc32(key + header))
     return key, b"".join([checksum.to_bytes(4, "big"), header, payload])
 
 
@@ -68,7 +69,7 @@ def decode_record(key: bytes, value: bytes, place: str) -> tuple[Term, Term, Ent
     if len(value) < _HEADER.size:
         raise Damaged(f"{place}, {describe_key(key)}", f"only {len(value)} bytes long")
     checksum, term, previous_term, kind = _HEADER.unpack_from(value)
-    if crc32(value[_CHECKSUM_BYTES:], crc32(key)) != checksum:
+    if long_crc32(value[_CHECKSUM_BYTES:], crc32(key)) != checksum:
         raise Damaged(f"{place}, {describe_key(key)}", "checksum mismatch")
     if kind not in _KINDS:
         raise Damaged(f"{place}, {describe_key(key)}", f"unknown kind {kind}")

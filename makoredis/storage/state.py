@@ -29,8 +29,6 @@ from itertools import chain, islice
 from typing import NamedTuple, cast
 from zlib import crc32
 
-import anycrc
-
 from makoredis.base.ids import Index, ShardId, Slot
 from makoredis.base.record import Wire, wire_decoder, wire_encode
 from makoredis.consensus.types import SnapshotMetadata
@@ -50,7 +48,7 @@ from makoredis.storage.blocks import (
 from makoredis.storage.engine import OP_OVERHEAD_BYTES, Engine, Getter, Ops, Reader, Snapshot, unpinned_scan
 from makoredis.storage.errors import Damaged
 from makoredis.storage.key_filter import KeyFilter
-from makoredis.storage.layout import checkpoint_key, describe_key, prefix_end, seal, shard_range, unseal
+from makoredis.storage.layout import checkpoint_key, describe_key, long_crc32, prefix_end, seal, shard_range, unseal
 
 PIECE_BYTES_MAX = 64 << 10
 CHECKPOINT_BATCH_BYTES = 32 << 10
@@ -76,8 +74,6 @@ APART_BYTES_MIN = 1024
 """A shorter value takes a start about as long as its key does."""
 _APART = 0xFFFFFFFF
 """In place of a row's number of pieces."""
-_long_crc32 = anycrc.Model("CRC32").calc
-"""The same as zlib's, and four times as fast for 10 KB."""
 _PART_TAGS = (FIRST_PART, NEXT_PART)
 _FIRST_SEQUENCE = 1 << 63
 """Above every index."""
@@ -181,7 +177,7 @@ def _checked_row(reader: Getter, key: bytes, value: bytes | None) -> tuple[int, 
         raise Damaged(f"{reader.place}, {describe_key(key)}", "it is missing or cut off")
     checksum, index, _, type_tag, piece_count = _ROW.unpack_from(value)
     body = value[_ROW.size :]
-    if _long_crc32(body, crc32(value[_CHECKSUM_BYTES : _ROW.size], crc32(key))) != checksum:
+    if long_crc32(body, crc32(value[_CHECKSUM_BYTES : _ROW.size], crc32(key))) != checksum:
         raise Damaged(f"{reader.place}, {describe_key(key)}", "checksum mismatch")
     return index, type_tag, piece_count, body
 
@@ -723,7 +719,7 @@ class CheckpointWriter:
 
     def _add_row(self, key: bytes, index: int, expiry_ms: int | None, tag: int, piece_count: int, body: bytes) -> None:
         rest = _CHECKED.pack(index, _NO_EXPIRY if expiry_ms is None else expiry_ms, tag, piece_count) + body
-        value = crc32(rest, crc32(key)).to_bytes(_CHECKSUM_BYTES, "big") + rest
+        value = long_crc32(rest, crc32(key)).to_bytes(_CHECKSUM_BYTES, "big") + rest
         if self._held is None:  # `_switch`, without two calls for each key
             self._ops.append((key, value))
             self._size += OP_OVERHEAD_BYTES + len(key) + len(value)
