@@ -1,20 +1,25 @@
-"""Small keys that a load checks and sends together, as one MAKO.LOAD. Other keys are an `Entry` each."""
+"""Keys that a load checks and sends together, as one MAKO.LOAD. Other keys are an `Entry` each."""
 
 from collections.abc import Iterable, Iterator
 from itertools import compress
 
+from makoredis.base.ids import SLOT_COUNT
 from makoredis.base.record import record
 from makoredis.data import blocks
 from makoredis.data.encoding import decode_apart
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb.file import Entry
+from makoredis.data.sizes import memory_bytes
 from makoredis.data.slot_table import POSITION_MAX
 from makoredis.data.slots import slot_of
 from makoredis.data.values import Value
 from makoredis.server.transfer.standby_position import POSITION_KEY
 
+KEY_BYTES_MAX = 64 << 10
+"""A key with up to this much memory is sent in its packed form, which spares both sides the conversion to RDB."""
 OPEN_BULKS_MAX = 64
 """Entries wait for a full bulk in at most this many pairs of a database and a shard."""
+_ONE_SHARD = [0] * SLOT_COUNT
 
 
 @record
@@ -79,9 +84,9 @@ def items_of(space: Keyspace) -> Iterator[Item]:
         while first <= POSITION_MAX:
             found = blocks.cut(database, first, POSITION_MAX)
             yield from Bulk(number, found.keys, found.values, blocks.deadlines_of(database, found.keys)).items()
-            for key in found.others:
-                if key != POSITION_KEY and (value := database.get(key)) is not None:
-                    yield Entry(number, key, value, database.deadline(key), 0)
+            values = ((key, database.get(key)) for key in found.others if key != POSITION_KEY)
+            others = (Entry(number, key, each, database.deadline(key), 0) for key, each in values if each is not None)
+            yield from gathered(others, _ONE_SHARD)
             first = found.last + 1
 
 
@@ -90,8 +95,8 @@ def gathered(entries: Iterable[Entry], shard_of_slot: list[int]) -> Iterator[Ite
     bulks: dict[tuple[int, int], Bulk] = {}
     sizes: dict[tuple[int, int], int] = {}
     for entry in entries:
-        size = blocks.small_bytes(entry.key, entry.value)
-        if not size or not blocks.is_loadable(entry.value):
+        size = len(entry.key) + memory_bytes(entry.value)
+        if size > KEY_BYTES_MAX or not blocks.is_loadable(entry.value):
             yield entry
             continue
         name = entry.db, shard_of_slot[slot_of(entry.key)]

@@ -40,11 +40,11 @@ def content_bytes(value: Value) -> int:
         return value.memory_bytes()
     if isinstance(value, Stream):
         return sum(len(node.data) for node in value.all_nodes())
-    if isinstance(value, Array):
-        return value.payload_bytes + _ELEMENT_BYTES * len(value)
     if isinstance(value, Hash) and value.packed_bytes:
         return value.packed_bytes
-    return sum(map(len, value.flat() if isinstance(value, Hash) else value)) + _ELEMENT_BYTES * len(value)
+    if isinstance(value, List) and not value.is_paged:
+        return value.resident_bytes + _ELEMENT_BYTES * len(value)
+    return (sum(map(len, value)) if isinstance(value, List) else value.payload_bytes) + _ELEMENT_BYTES * len(value)
 
 
 def requests_of(entry: Entry, *, is_split: bool) -> Iterator[Request]:

@@ -110,25 +110,26 @@ def _sorted_set(members: list[bytes], scores: list[float]) -> SortedSet:
     by_member = dict(zip(members, scores))
     if len(by_member) != len(members) or len(scores) != len(members):
         raise BadFormat("a sorted set that repeats a member")
-    if any(map(math.isnan, scores)):
-        raise BadFormat("a score that is not a number")
+    for score in scores:
+        if math.isnan(score):
+            raise BadFormat("a score that is not a number")
     return SortedSet(by_member)
 
 
 def _read_sorted_set(reader: Reader) -> Value:
-    return _read_scores(reader, reader.double)
+    return _read_scores(reader, is_printed=False)
 
 
 def _read_sorted_set_printed(reader: Reader) -> Value:
-    return _read_scores(reader, reader.printed_double)
+    return _read_scores(reader, is_printed=True)
 
 
-def _read_scores(reader: Reader, read_score: Callable[[], float]) -> Value:
+def _read_scores(reader: Reader, *, is_printed: bool) -> Value:
     members: list[bytes] = []
     scores: list[float] = []
     for _ in range(reader.length()):
         members.append(reader.string())
-        scores.append(read_score())
+        scores.append(reader.printed_double() if is_printed else reader.double())
     return _sorted_set(members, scores)
 
 
@@ -153,7 +154,7 @@ def _hash(words: list[bytes]) -> Hash:
 
 
 def _read_hash(reader: Reader) -> Value:
-    return _hash([reader.string() for _ in range(reader.length()) for _ in "fv"])
+    return _hash([reader.string() for _ in range(2 * reader.length())])
 
 
 def _read_hash_deadlines(reader: Reader) -> Value:

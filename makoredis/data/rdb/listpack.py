@@ -104,6 +104,8 @@ def _trailer(size: int) -> bytes:
     """The length of an element written so that it can be read backwards: seven bits per byte, the lowest ones last."""
     if size < 128:
         return BYTE[size]
+    if size < 16_000:
+        return BYTE[size >> 7] + BYTE[size & 127 | 128]
     count = trailer_bytes(size)
     return bytes(((size >> 7 * (count - 1 - at)) & 127) | (128 if at else 0) for at in range(count))
 

@@ -7,7 +7,7 @@ from makoredis.data.rdb.crc64 import crc64
 from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.lzf import decompress
 
-_DOUBLE = Struct("<d")
+_unpack_double: Final = Struct("<d").unpack
 _CHUNK_BYTES: Final = 1 << 20
 """No more is asked of a file at once, whatever length it announces."""
 
@@ -87,7 +87,11 @@ class Reader:
         return self._crc
 
     def byte(self) -> int:
-        return self.take(1)[0]
+        at = self._at
+        if at >= len(self._buffer):
+            return self.take(1)[0]
+        self._at = at + 1
+        return self._buffer[at]
 
     def integer(self, size: int, signed: bool = False) -> int:
         """A little-endian integer of so many bytes."""
@@ -141,7 +145,7 @@ class Reader:
 
     def double(self) -> float:
         """A double in binary form."""
-        value: float = _DOUBLE.unpack(self.take(8))[0]
+        value: float = _unpack_double(self.take(8))[0]
         return value
 
     def printed_double(self) -> float:
