@@ -332,6 +332,15 @@ class Node(Host):
             core.note_alive(peer, is_working)
         self.shards.note_alive(peer)
 
+    def note_progress(self, peer: NodeId, *, is_working: bool) -> None:
+        """Has transactions wait for a peer that exchanges one long message with this node, or that `is_working`."""
+        shards = self.shards
+        shards.coordinator.hold_repeats([each for each in shards.slots.shards if shards.leaders.of(each)[0] == peer])
+        for replica in shards.replicas.values():
+            if replica.participant is not None:
+                replica.announce()
+                replica.participant.two_phase.wait_for(peer, is_working=is_working)
+
     def is_member(self) -> bool:
         """Whether this node belongs to the cluster, so that it gets definitions and changes."""
         return self.settings.id in self.metadata.core.status().configuration.members()
@@ -556,7 +565,7 @@ class Node(Host):
             for message in transport.long_messages(peer):
                 self.inbox.note_working(peer, message, 0)
             if peer in self.inbox.long_work.busy_peers(self.now(), self.settings.tick_seconds):
-                self.shards.note_progress(peer, is_working=False)
+                self.note_progress(peer, is_working=False)
 
     def _choose_syncs(self) -> None:
         must_sync = self.effective_durability() is Durability.SYNC or self._unwritten_terms > 0

@@ -511,15 +511,6 @@ class Shards:
         """Another node is working, or a long message of it is under way, so nothing else can come from there."""
         self.coordinator.wait_for(self.leaders.note_alive(node))
 
-    def note_progress(self, node: NodeId, *, is_working: bool) -> None:
-        """Has transactions wait for a node that exchanges one long message with this one, or that `is_working`."""
-        self.coordinator.hold_repeats([shard for shard in self.slots.shards if self.leaders.of(shard)[0] == node])
-        for replica in self.replicas.values():
-            if replica.participant is not None:
-                replica.announce()
-                replica.set_time()
-                replica.participant.two_phase.wait_for(node, is_working=is_working)
-
     def hear(self, sender: NodeId, message: Announced, since: float) -> None:
         """Takes in watermarks, which came after `since` in monotonic seconds."""
         self._is_stirred = True

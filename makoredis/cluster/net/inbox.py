@@ -177,7 +177,7 @@ class Inbox:
             self.long_work.end(peer, COMMAND)
         self.note_working(peer, COMMAND, node.settings.election_ticks)
         node.note_alive(peer, is_working=True)
-        node.shards.note_progress(peer, is_working=True)
+        node.note_progress(peer, is_working=True)
 
     def log(self, level: str, text: str) -> None:
         console.log(level, text)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.cluster.shards import Shards
+from makoredis.cluster.node import Node
 from makoredis.server.crossshard import fetching
 from makoredis.server.crossshard.workspace import Scratch
 from makoredis.txn.messages import Renew
@@ -58,7 +58,7 @@ def test_a_long_command_over_several_shards_runs_once(monkeypatch, is_escalated,
 
 
 def test_ignored_keepalives_are_noticed(monkeypatch):
-    monkeypatch.setattr(Shards, "note_progress", lambda self, node, is_working: None)
+    monkeypatch.setattr(Node, "note_progress", lambda self, node, is_working: None)
     world = SpreadWorld()
     world.ask(1, "CONFIG SET request-timeout-ms 3000")
     assert long_command(world, monkeypatch, 2000)[1] > 1
@@ -75,7 +75,7 @@ def test_void_runs_use_up_a_requests_timeout(monkeypatch):
 
 def test_a_long_command_ends_at_the_previous_level(monkeypatch):
     """Participants ignore keepalives, as those of the previous release do."""
-    monkeypatch.setattr(Shards, "note_progress", lambda self, node, is_working: None)
+    monkeypatch.setattr(Node, "note_progress", lambda self, node, is_working: None)
     world = SpreadWorld(level_max=OLD)
     reply, run_count = long_command(world, monkeypatch, 2000)
     assert reply == 1 and run_count <= 3  # the return of a leadership costs one more
