@@ -28,7 +28,7 @@ QUICK := tests/test_tidy.py tests/golden tests/unit tests/compat/test_strings.py
 	tests/crash/test_kill.py tests/cluster/replication/test_three_replicas.py
 
 .DEFAULT_GOAL := help
-.PHONY: help setup run dist test test-all test-quick test-shards test-long check format docs bench performance screenshot sim chaos soak spec java clean
+.PHONY: help setup run dist test test-all test-quick test-shards test-long check format docs manifests bench performance screenshot sim chaos soak spec java clean
 .PHONY: release-check lane-short-servers lane-short-simulations lane-clusters lane-servers lane-simulations
 
 help: ## Shows this list
@@ -123,12 +123,15 @@ docs: setup ## Writes the generated pages of docs/ anew
 	$(RUN) -m tools.gen_configuration
 	$(RUN) -m tools.gen_performance
 
+manifests: $(VENV)/.packages ## Writes the Kubernetes manifests from the Helm chart; needs helm
+	$(RUN) -m tools.gen_kubernetes
+
 bench: setup ## Measures side by side with a real redis-server
 	$(RUN) -m makobench compare $(ARGS)
 
-performance: setup ## Measures for about 20 minutes, and writes the figures of docs/performance.md and the README; needs an idle machine
+performance: setup ## Measures for about 25 minutes, and writes the figures of docs/performance.md and the README; needs an idle machine
 	rm -rf build/performance
-	-$(RUN) -m makobench suite --out build/performance --checkout . --minutes 21 $(ARGS)
+	-$(RUN) -m makobench suite --out build/performance --checkout . --minutes 28 $(ARGS)
 	$(if $(findstring --only,$(ARGS)),,-$(RUN) -m tools.screenshot)
 	$(RUN) -m tools.gen_performance build/performance
 

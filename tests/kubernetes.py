@@ -15,7 +15,7 @@ from tests.certificates import Authority
 from tests.cluster.processes import WAIT_SECONDS, wait_for
 from tools.ports import free_ports
 
-PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "kubectl", "openssl")
+PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "kubectl", "helm", "openssl")
 
 
 class Kubernetes:

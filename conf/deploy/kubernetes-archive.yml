@@ -1,15 +1,14 @@
-# Continuous backup of the cluster in kubernetes.yml (docs/backup.md). Put the image, the bucket and the secrets below.
+# Continuous backup of the cluster in kubernetes.yml (docs/backup.md). Put the image, the bucket and the secrets below;
+# take the key from `openssl rand -hex 32`. This file is generated from the Helm chart.
 #
 #   kubectl apply -f conf/deploy/kubernetes-archive.yml
 #   kubectl exec deploy/makoredis-archive -- makoctl archive-status --key-file /secret/key s3://bucket/prod
-#
-# The tests apply this file to a real API server, and parse its command line. They run no containers.
 apiVersion: v1
 kind: Secret
 metadata:
   name: makoredis-archive
 stringData:
-  # From `openssl rand -hex 32`. Keep a copy outside this cluster: a restore needs it.
+  # Keep a copy of the key outside this cluster: a restore needs it.
   key: ""
   AWS_ACCESS_KEY_ID: ""
   AWS_SECRET_ACCESS_KEY: ""
@@ -28,12 +27,19 @@ spec:
     metadata:
       labels: {app: makoredis-archive}
     spec:
+      enableServiceLinks: false
       securityContext: {runAsUser: 999, runAsGroup: 999, fsGroup: 999}
       containers:
         - name: archive
           image: makoredis
           command: [makoctl]
-          args: [--host=redis, --port=6379, archive, --keep=7d, --key-file=/secret/key, "s3://bucket/prod"]
+          args:
+            - --host=redis
+            - --port=6379
+            - archive
+            - "--keep=7d"
+            - --key-file=/secret/key
+            - "s3://bucket/prod"
           env:
             - name: MAKOREDIS_PASSWORD
               valueFrom:
@@ -44,7 +50,7 @@ spec:
             - name: AWS_SECRET_ACCESS_KEY
               valueFrom:
                 secretKeyRef: {name: makoredis-archive, key: AWS_SECRET_ACCESS_KEY}
-            - {name: AWS_DEFAULT_REGION, value: us-east-1}
+            - {name: AWS_DEFAULT_REGION, value: "us-east-1"}
           resources:
             requests: {cpu: 250m, memory: 512Mi}
             limits: {memory: 1Gi}

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Restarts the outdated pods of kubernetes.yml: kubernetes-update.sh [-f MANIFEST] [NAMESPACE]
+# Restarts the outdated pods of kubernetes.yml or of a Helm release: kubernetes-update.sh [-f MANIFEST | -r RELEASE] [NAMESPACE]
 #
 # With -f it applies the manifest first, unless that would take more than one pod away, or leave fewer than three.
 # A lower `replicas` takes effect last, when all pods are up to date and ready.
@@ -21,16 +21,16 @@ sha256=sha256sum
 command -v sha256sum > /dev/null || sha256="shasum -a 256"
 $sha256 < /dev/null > /dev/null || fail "this script needs sha256sum or shasum. Nothing was changed."
 
-manifest=
-if [ "${1:-}" = -f ]; then
-    manifest=${2:?-f needs a manifest}
-    shift 2
-fi
-[ $# -le 1 ] || fail "usage: kubernetes-update.sh [-f MANIFEST] [NAMESPACE]"
-namespace=${1:-$(kubectl get statefulset makoredis -o 'jsonpath={.metadata.namespace}')}
+manifest= release=makoredis
+case ${1:-} in
+-f) manifest=${2:?-f needs a manifest} && shift 2 ;;
+-r) release=${2:?-r needs the name of a release} && shift 2 ;;
+esac
+[ $# -le 1 ] || fail "usage: kubernetes-update.sh [-f MANIFEST | -r RELEASE] [NAMESPACE]"
+namespace=${1:-$(kubectl get statefulset "$release" -o 'jsonpath={.metadata.namespace}')}
 
 of_statefulset() {
-    kubectl -n "$namespace" get statefulset makoredis -o "jsonpath=$1"
+    kubectl -n "$namespace" get statefulset "$release" -o "jsonpath=$1"
 }
 
 running=$(of_statefulset '{.spec.replicas}')
@@ -49,7 +49,7 @@ if [ -n "$manifest" ]; then
 fi
 
 # The checksum is a SHA-256 hash that includes the objects' random uids, so it does not help to guess a password.
-secrets=$(of_statefulset '{.spec.template..secretName} {.spec.template..secretKeyRef.name} {.spec.template..secretRef.name}')
+secrets=$(of_statefulset '{.spec.template..secretName} {.spec.template..secretKeyRef.name} {.spec.template..secretRef.name} {.spec.template..secret.name}')
 maps=$(of_statefulset '{.spec.template..configMap.name} {.spec.template..configMapKeyRef.name} {.spec.template..configMapRef.name}')
 contents=
 for object in $(for name in $secrets; do echo "secret/$name"; done; for name in $maps; do echo "configmap/$name"; done); do
@@ -58,7 +58,7 @@ done
 checksum=$(printf %s "$contents" | $sha256)
 checksum=${checksum%% *}
 if [ "$(of_statefulset '{.spec.template.metadata.annotations.makoredis/configuration}')" != "$checksum" ]; then
-    kubectl -n "$namespace" patch statefulset makoredis \
+    kubectl -n "$namespace" patch statefulset "$release" \
         -p "{\"spec\":{\"template\":{\"metadata\":{\"annotations\":{\"makoredis/configuration\":\"$checksum\"}}}}}"
 fi
 
@@ -84,7 +84,7 @@ restart_outdated() {
 $state
 END
         if [ "$observed" = "$generation" ]; then
-            pods=$(kubectl -n "$namespace" get pods -l app=makoredis -o 'jsonpath={range .items[*]}{.metadata.name},{.metadata.uid},{.metadata.labels.controller-revision-hash},{.status.conditions[?(@.type=="Ready")].status},{.metadata.deletionTimestamp}{"\n"}{end}')
+            pods=$(kubectl -n "$namespace" get pods -l "app=$release" -o 'jsonpath={range .items[*]}{.metadata.name},{.metadata.uid},{.metadata.labels.controller-revision-hash},{.status.conditions[?(@.type=="Ready")].status},{.metadata.deletionTimestamp}{"\n"}{end}')
             # The budget does not count a pod that a lower `replicas` takes away.
             surplus=$(($(echo "$pods" | wc -w) > replicas))
             done=0 unready=
@@ -109,7 +109,7 @@ END
     done
 }
 
-kubectl -n "$namespace" get poddisruptionbudget makoredis > /dev/null
+kubectl -n "$namespace" get poddisruptionbudget "$release" > /dev/null
 restart_outdated
 if [ "$wanted" -lt "$running" ]; then
     kubectl -n "$namespace" apply -f "$manifest"

@@ -1,31 +1,21 @@
 # A cluster in Kubernetes, each node with a disk of its own. Build and push the image first (Dockerfile), then put its
-# name, two secrets and the size of the disks below. TLS and users need your certificates and names: see docs/security.md.
+# name, the size of the disks and two secrets below, each from `openssl rand -hex 32`. No pod starts while one is empty.
+# This file is generated from the Helm chart, which also has TLS, the Sentinel port and Prometheus's objects.
 #
 #   kubectl apply -f conf/deploy/kubernetes.yml
 #   kubectl exec makoredis-0 -- makoctl status
 #
-# Make every later change in this file, and apply it with the script, which also restarts the outdated pods one at a time:
+# Make every later change in your copy, and apply it with the script, which restarts the outdated pods one at a time:
 #
 #   sh conf/deploy/kubernetes-update.sh -f conf/deploy/kubernetes.yml
 #
-# That includes the Secret and `replicas`. Set a new `masterauth` with `makoctl each CONFIG SET` first.
-# Do not use `kubectl scale`: the next `kubectl apply` would take the added pods away at once.
-# New pods join and get their share of the shards, if there are several. To scale down, lower `replicas` by one, never below three, and wait
-# until the node's replicas are rebuilt (dead_after_ms); or run `makoctl remove ID` first.
-#
-# A pod with an empty volume joins as a new node, and replaces the one that had its name. Pod 0 founds the cluster only
-# if pods 1 and 2, and all others that exist, answer that they are empty too.
-#
-# A pod is ready once it has its replicas and votes, so an eviction, and with it an update, waits until the data is safe again.
-#
-# The tests apply this file to a real API server with its controllers, and run its command lines and files as processes.
-# They run no containers.
+# That includes the Secret and `replicas`. Do not use `kubectl scale`: the next `kubectl apply` would take the added
+# pods away at once. docs/production.md, "Kubernetes", has the rest.
 apiVersion: v1
 kind: Secret
 metadata:
   name: makoredis
 stringData:
-  # Fill in both, each from `openssl rand -hex 32`. No pod starts while one is empty.
   # The clients' password. `makoctl` in a pod logs in with it.
   password: ""
   # The secret that nodes prove to each other.
@@ -37,11 +27,11 @@ stringData:
     shards: 1
     replication_factor: 3
     parameters:
-      # The container needs 1.3 x maxmemory + maxmemory-clients + 0.5 GB.
-      maxmemory: 1500mb
-      maxmemory-clients: 250mb
       requirepass: {file: /conf/password}
       masterauth: {file: /conf/masterauth}
+      # The container needs 1.3 x maxmemory + maxmemory-clients + 0.5 GB.
+      maxmemory: "2218mb"
+      maxmemory-clients: "256mb"
 ---
 # For clients: any node takes any command, so it does not matter whom they get.
 apiVersion: v1
@@ -77,8 +67,7 @@ spec:
   # All at once: pods that start together, at first or after an outage, wait for each other.
   podManagementPolicy: Parallel
   # With Parallel, a RollingUpdate does not wait for a pod that is already down, and may take a second one.
-  # The null removes what Kubernetes has filled in for the manifest of 0.2.0.
-  updateStrategy: {type: OnDelete, rollingUpdate: null}
+  updateStrategy: {type: OnDelete}
   minReadySeconds: 10
   selector:
     matchLabels: {app: makoredis}
@@ -99,6 +88,8 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app: makoredis}
+      # Kubernetes would name variables after the services, such as MAKOREDIS_PORT.
+      enableServiceLinks: false
       securityContext: {runAsUser: 999, runAsGroup: 999, fsGroup: 999}
       containers:
         - name: makoredis

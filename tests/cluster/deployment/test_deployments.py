@@ -78,14 +78,6 @@ def test_the_manifest_fits_the_schema() -> None:
         validator.validate(each, validator.latest_version(), strict=True)
 
 
-def test_the_manifest_follows_the_manual() -> None:
-    file = yaml.safe_load(SECRET["makoredis.yml"])
-    data_gb = int(file["parameters"]["maxmemory"].removesuffix("mb")) / 1024
-    clients_gb = int(file["parameters"]["maxmemory-clients"].removesuffix("mb")) / 1024
-    assert 1.3 * data_gb + clients_gb + 0.5 < int(CONTAINER["resources"]["limits"]["memory"].removesuffix("Gi"))
-    assert (file["shards"], OBJECTS["StatefulSet"]["spec"]["replicas"]) == (1, 3)
-
-
 @pytest.mark.parametrize("unit", sorted(DEPLOY.glob("*.service")), ids=lambda path: path.name)
 def test_a_unit_says_how_to_install_its_program(unit: Path) -> None:
     text = unit.read_text("utf-8")

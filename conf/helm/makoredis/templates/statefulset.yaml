@@ -1,0 +1,132 @@
+{{- $name := .Release.Name -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+spec:
+  serviceName: {{ $name }}
+  replicas: {{ .Values.replicas }}
+  # All at once: pods that start together, at first or after an outage, wait for each other.
+  podManagementPolicy: Parallel
+  # With Parallel, a RollingUpdate does not wait for a pod that is already down, and may take a second one.
+  updateStrategy: {type: OnDelete}
+  minReadySeconds: 10
+  selector:
+    matchLabels: {app: {{ $name }}}
+  template:
+    metadata:
+      labels: {app: {{ $name }}}
+    spec:
+      {{- include "makoredis.placement" . }}
+      {{- if .Values.spread.machines }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app: {{ $name }}}
+      {{- end }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          # DoNotSchedule is stricter, but starts no pod on machines without a zone label.
+          whenUnsatisfiable: {{ .Values.spread.zones }}
+          labelSelector:
+            matchLabels: {app: {{ $name }}}
+      # Kubernetes would name variables after the services, such as MAKOREDIS_PORT.
+      enableServiceLinks: false
+      securityContext: {runAsUser: 999, runAsGroup: 999, fsGroup: 999}
+      containers:
+        - name: makoredis
+          image: {{ .Values.image }}
+          args:
+            - --config=/conf/makoredis.yml
+            - --dir=/data
+            {{- if .Values.tls.enabled }}
+            - --port=0
+            - --tls-port
+            - "6380"
+            - --peer-port=16380
+            {{- else }}
+            - --port=6380
+            {{- end }}
+            {{- if .Values.sentinel.enabled }}
+            - --sentinel{{ if .Values.tls.enabled }}-tls{{ end }}-port
+            - "26379"
+            {{- end }}
+            - --http-port=9380
+            - --bind=* -::*
+            - --announce-host=$(POD_NAME).{{ $name }}.$(POD_NAMESPACE).svc
+            - --zone=$(ZONE)
+            - --join={{ $name }}-0.{{ $name }}:6380,{{ $name }}-1.{{ $name }}:6380,{{ $name }}-2.{{ $name }}:6380
+            - --join={{ $name }}:6380
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
+            # The planner puts a shard's replicas into different zones. From 1.35 on, Kubernetes copies this label from
+            # the machine to the pod (PodTopologyLabelsAdmission). Where it is empty, zones are not considered.
+            - name: ZONE
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
+            - name: MAKOREDIS_PASSWORD
+              valueFrom:
+                secretKeyRef: {name: {{ include "makoredis.authSecret" . }}, key: password}
+          # A node serves on one thread, and compacts on another. It has no CPU limit, because throttling delays heartbeats.
+          resources:
+            requests: {cpu: {{ quote .Values.resources.cpu }}, memory: {{ .Values.resources.memory }}}
+            limits: {memory: {{ .Values.resources.memory }}}
+          ports:
+            - {name: redis, containerPort: 6380}
+            - {name: peers, containerPort: 16380}
+            - {name: http, containerPort: 9380}
+            {{- if .Values.sentinel.enabled }}
+            - {name: sentinel, containerPort: 26379}
+            {{- end }}
+          readinessProbe:
+            httpGet: {path: /ready, port: http}
+            periodSeconds: 2
+          # Reading a large data set takes its time; after that a node answers within seconds.
+          startupProbe:
+            httpGet: {path: /live, port: http}
+            failureThreshold: 600
+            periodSeconds: 2
+          livenessProbe:
+            httpGet: {path: /live, port: http}
+            timeoutSeconds: 10
+            failureThreshold: 6
+          volumeMounts:
+            - {name: conf, mountPath: /conf, readOnly: true}
+            - {name: data, mountPath: /data}
+            {{- if .Values.tls.enabled }}
+            - {name: tls, mountPath: /tls, readOnly: true}
+            {{- end }}
+      volumes:
+        - name: conf
+          {{- if .Values.auth.existingSecret }}
+          projected:
+            sources:
+              - secret: {name: {{ $name }}, items: [{key: makoredis.yml, path: makoredis.yml}]}
+              - secret:
+                  name: {{ .Values.auth.existingSecret }}
+                  items: [{key: password, path: password}, {key: masterauth, path: masterauth}]
+          {{- else }}
+          secret: {secretName: {{ $name }}}
+          {{- end }}
+        {{- if .Values.tls.enabled }}
+        - name: tls
+          secret: {secretName: {{ include "makoredis.tlsSecret" . }}, defaultMode: 0440}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ .Values.storage.size }}}

@@ -1,0 +1,50 @@
+"""`make manifests` writes the Kubernetes manifests of conf/deploy/ from the Helm chart. It needs `helm`."""
+
+import re
+import subprocess
+
+from tools.server_command import ROOT
+
+CHART = ROOT / "conf/helm/makoredis"
+_VALUES = "serviceName=redis,archive.place=s3://bucket/prod"
+_NODES = """\
+# A cluster in Kubernetes, each node with a disk of its own. Build and push the image first (Dockerfile), then put its
+# name, the size of the disks and two secrets below, each from `openssl rand -hex 32`. No pod starts while one is empty.
+# This file is generated from the Helm chart, which also has TLS, the Sentinel port and Prometheus's objects.
+#
+#   kubectl apply -f conf/deploy/kubernetes.yml
+#   kubectl exec makoredis-0 -- makoctl status
+#
+# Make every later change in your copy, and apply it with the script, which restarts the outdated pods one at a time:
+#
+#   sh conf/deploy/kubernetes-update.sh -f conf/deploy/kubernetes.yml
+#
+# That includes the Secret and `replicas`. Do not use `kubectl scale`: the next `kubectl apply` would take the added
+# pods away at once. docs/production.md, "Kubernetes", has the rest.
+"""
+_ARCHIVE = """\
+# Continuous backup of the cluster in kubernetes.yml (docs/backup.md). Put the image, the bucket and the secrets below;
+# take the key from `openssl rand -hex 32`. This file is generated from the Helm chart.
+#
+#   kubectl apply -f conf/deploy/kubernetes-archive.yml
+#   kubectl exec deploy/makoredis-archive -- makoctl archive-status --key-file /secret/key s3://bucket/prod
+"""
+MANIFESTS = {
+    ROOT / "conf/deploy/kubernetes.yml": (_NODES, ("secrets", "services", "statefulset", "budget")),
+    ROOT / "conf/deploy/kubernetes-archive.yml": (_ARCHIVE, ("archive",)),
+}
+"""Each manifest has its header and its templates."""
+
+
+def manifest(header: str, templates: tuple[str, ...]) -> str:
+    """Renders templates, without the generated secrets and the lines that only concern Helm."""
+    only = [f"--show-only=templates/{name}.yaml" for name in templates]
+    command = ["helm", "template", "makoredis", str(CHART), "--set", _VALUES, *only]
+    text = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
+    text = re.sub(r"(?m)^# Source: .*\n|^(  # .*\n)?  annotations: \{helm\.sh/.*\n|^\n", "", text)
+    return header + re.sub('"[0-9a-f]{64}"', '""', text).removeprefix("---\n")
+
+
+if __name__ == "__main__":
+    for path, (header, templates) in MANIFESTS.items():
+        path.write_text(manifest(header, templates))
