@@ -29,9 +29,11 @@ from makoredis.cluster.state.row_capture import RowCapture
 from makoredis.commands.registry import load
 from makoredis.consensus.types import Configuration, Entry, EntryKind, HardState, SnapshotMetadata
 from makoredis.data import blocks
+from makoredis.data.config import DataConfig
 from makoredis.data.encoding import decode_value, encode_moved, encode_packed, encode_value
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.slot_table import SLOT_TABLE_DB
+from makoredis.data.resting import records
+from makoredis.data.slot_table import POSITION_MAX, SLOT_TABLE_DB
 from makoredis.data.values import Document, Hash, List, Set, SortedSet, Stream, TimeSeries, Value
 from makoredis.data.values.array import INDEX_MAX, array_of
 from makoredis.data.values.stream_group import Consumer, Group, Pending, released
@@ -44,6 +46,7 @@ from makoredis.storage.directory import Identity
 from makoredis.txn.messages import Fate, Refusal, Way
 from makoredis.txn.state.journal import Journals
 from tests.golden.formats.shapes import broken_forms, by_name, shapes
+from tests.unit.data.test_resting import session
 from tests.unit.storage.conftest import open_test_store
 
 RELEASED_LEVEL = 9
@@ -142,6 +145,33 @@ def block_rows() -> Iterator[str]:
     yield f"block_row_{key.hex()}, {stored.hex()}, {wire_encode(row).hex()}"
 
 
+def paged_blocks() -> Iterator[str]:
+    """A block with a page for each kind of record, and for the collections that have an index."""
+    numbers = [b"%d" % number for number in range(140)]
+    some = {
+        **{name: value for name, value in values().items() if records.encode(value)[0] != records.NO_RECORD},
+        "plain": b"value",
+        "indexed_hash": Hash(dict.fromkeys(numbers, b"v")),
+        "indexed_set": Set([*numbers[:60], b"short", b"longer than ten bytes"]),
+        "indexed_sorted_set": SortedSet(dict.fromkeys(numbers, 1.0)),
+    }
+    for name, value in some.items():
+        database = Keyspace(1).by_id[0]
+        database.begin_packing()
+        database.put(name.encode(), value)
+        database.set_deadline(name.encode(), 5)
+        database.rest(1, 1000, True, DataConfig())
+        encoded, _ = blocks.encode_stored(database, blocks.cut(database, 0, POSITION_MAX, keeps_pages=True), {})
+        assert not database.resting.fresh_count and len(encoded) > len(blocks.block_of([], [], []).encode())
+        yield f"paged_block_of_{name}, {encoded.hex()}"
+
+
+def test_a_block_with_a_dictionary_stays_readable() -> None:
+    """zstd's output differs between its versions, so this block was recorded once."""
+    block = blocks.decode(bytes.fromhex(Path(__file__).with_name("compressed_block.txt").read_text("ascii")))
+    assert dict(zip(block.keys, block.bodies)) == {b"{a}%d" % at: session(at) * (1 + at % 5) for at in range(20)}
+
+
 def cold_rows(folder: Path) -> Iterator[str]:
     """The same with cold values: pages, the rows that list them, summaries, and values apart from their rows."""
     store, rows = open_test_store(folder), list[tuple[bytes, bytes | None]]()
@@ -174,10 +204,10 @@ def present_forms(folder: Path) -> dict[str, str]:
         f"numbers, peer protocol {PROTOCOL_VERSION}, disk format {layout.FORMAT_VERSION}, "
         f"backup format {backup.FORMAT_VERSION}, snapshot stream {snapshot_stream.STREAM_VERSION}"
     )
-    records = shapes([*wire_records(), *OTHER_FORMS])
+    forms = shapes([*wire_records(), *OTHER_FORMS])
     commands = [f"command.{name}" for name in sorted(load())]
-    rows = [*stored_rows(folder), *cold_rows(folder), *block_rows()]
-    return by_name([numbers, *records, *encoded_values(), *rows, *commands])
+    rows = [*stored_rows(folder), *cold_rows(folder), *block_rows(), *paged_blocks()]
+    return by_name([numbers, *forms, *encoded_values(), *rows, *commands])
 
 
 def file_of(level: int) -> Path:
