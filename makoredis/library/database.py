@@ -107,8 +107,8 @@ class Table(ReadView, WriteView):
     def _read(self, key: bytes) -> Stored:
         return self._transport.get(key)
 
-    def _rows(self, span: Span, *, reverse: bool) -> Iterator[Row]:
-        return self._transport.scan(span, reverse=reverse)
+    def _rows(self, span: Span, *, reverse: bool, limit: int | None = None) -> Iterator[Row]:
+        return self._transport.scan(span, reverse=reverse, limit=limit)
 
     def _write(self, key: bytes, value: bytes | None, ttl_ms: int = 0) -> None:
         if value is None:

@@ -62,6 +62,6 @@ class Snapshot(ReadView):
             return Other.TYPE if value is None else value
         return None
 
-    def _rows(self, span: Span, *, reverse: bool) -> Iterator[Row]:
+    def _rows(self, span: Span, *, reverse: bool, limit: int | None = None) -> Iterator[Row]:
         rows, places = self._copy.find(span)
         return map(rows.__getitem__, reversed(places) if reverse else places)

@@ -224,26 +224,26 @@ class Transaction(ReadView, WriteView):
             changes.reads[key] = changes.transport.get(key)
         return changes.reads[key]
 
-    def _rows(self, span: Span, *, reverse: bool) -> Iterator[Row]:
+    def _rows(self, span: Span, *, reverse: bool, limit: int | None = None) -> Iterator[Row]:
         """Keys that the transaction creates during the scan are left out, so that a loop which inserts has an end."""
         changes = self._changes
         changes.check_open()
         own: list[Row] = [(key, None) for key in self._writes.irange(*span, (True, False), reverse)]
-        rows = merge(self._stored_rows(span, reverse=reverse), own, key=itemgetter(0), reverse=reverse)
+        rows = merge(self._stored_rows(span, limit, reverse=reverse), own, key=itemgetter(0), reverse=reverse)
         for key, equal in groupby(rows, itemgetter(0)):
             yield (key, changes.writes.get(key)) if changes.is_written(key) else next(equal)
             changes.check_open()
 
-    def _stored_rows(self, span: Span, *, reverse: bool) -> Iterator[Row]:
+    def _stored_rows(self, span: Span, limit: int | None, *, reverse: bool) -> Iterator[Row]:
         """Only the part of the span that the caller gets to has to be unchanged at the commit."""
         changes, scan = self._changes, _Scan(span, reverse)
-        for key, value in changes.transport.scan(span, reverse=reverse):
+        for key, value in changes.transport.scan(span, reverse=reverse, limit=limit):
             row = b"%d:%s%s" % (len(key), key, b"!" if value is None else b"%d:%s" % (len(value), value))
             changes.scanned_rows += 1
             changes.scanned_bytes += len(row)
             if changes.scanned_rows > SCANNED_ROWS_MAX or changes.scanned_bytes > SCANNED_BYTES_MAX:
-                limit = f"{SCANNED_ROWS_MAX:,} rows and {SCANNED_BYTES_MAX >> 20} MiB"
-                raise DatabaseError(f"a transaction may scan {limit}; split it up, or read from a snapshot")
+                most = f"{SCANNED_ROWS_MAX:,} rows and {SCANNED_BYTES_MAX >> 20} MiB"
+                raise DatabaseError(f"a transaction may scan {most}; split it up, or read from a snapshot")
             if not scan.rows:
                 changes.scans.append(scan)
             scan.span = span.through(key, reverse=reverse)

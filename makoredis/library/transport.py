@@ -86,9 +86,9 @@ class CommandTransport:
         words = self.call("MAKO", "RANGE", span.start, span.end or b"", "LITERAL", *options, is_write=False)
         return list(zip(words[::2], words[1::2])) if "WITHVALUES" in options else [(key, None) for key in words]
 
-    def scan(self, span: Span, *, reverse: bool) -> Iterator[Row]:
-        """The rows of a span, page by page."""
-        count = PAGE_ROWS_FIRST
+    def scan(self, span: Span, *, reverse: bool, limit: int | None = None) -> Iterator[Row]:
+        """The rows of a span, page by page. A caller that will stop after few rows gets them in the first page."""
+        count = limit if limit and limit <= 4 * PAGE_ROWS_FIRST else PAGE_ROWS_FIRST
         while not span.is_empty():
             rows = self.range(span, "WITHVALUES", "LIMIT", count, *["REV"] * reverse)
             yield from rows

@@ -137,7 +137,7 @@ class ReadView(View, ABC):
     def _read(self, key: bytes) -> Stored: ...
 
     @abstractmethod
-    def _rows(self, span: Span, *, reverse: bool) -> Iterator[Row]: ...
+    def _rows(self, span: Span, *, reverse: bool, limit: int | None = None) -> Iterator[Row]: ...
 
     @overload
     def get(self, key: Data) -> bytes | None: ...
@@ -182,7 +182,7 @@ class ReadView(View, ABC):
         rows = (
             (key[skipped:], value)
             for span in (spans[::-1] if reverse else spans)
-            for key, value in self._rows(span, reverse=reverse)
+            for key, value in self._rows(span, reverse=reverse, limit=limit)
             if value is not None
         )
         return rows if limit is None else islice(rows, limit)
