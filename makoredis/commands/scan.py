@@ -78,7 +78,7 @@ def keys(access: Access, pattern: bytes) -> list[bytes]:
     access.walk(None if pattern == b"*" else pattern)
     database = access.database
     only = None if pattern == b"*" else slot_of_pattern(pattern)
-    found = matching(pattern, list(database.keys() if only is None else database.slot_keys(only)))
+    found = matching(pattern, database.all_keys() if only is None else list(database.slot_keys(only)))
     if database.deadline_count:
         found = [key for key in found if not access.has_expired(key)]
     return found

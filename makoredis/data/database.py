@@ -599,6 +599,10 @@ class Database:
         for number in self.used_slots():
             yield from self._slots.keys_of(number)
 
+    def all_keys(self) -> list[bytes]:
+        """Returns the same keys at once, which is several times faster."""
+        return self._slots.all_keys()
+
     def keys_as_of_now(self) -> Iterator[bytes]:
         """The same for a database that changes meanwhile, and perhaps newer keys. Set `listing` to None afterwards."""
         listing = self.listing = Listing(self._slots.keys_of)

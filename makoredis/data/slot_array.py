@@ -148,6 +148,24 @@ class SlotArray:
             return iter(self[number])
         return chain(list(self[number]), chain.from_iterable(map(names_of, resting.table.pages_of(number))))
 
+    def all_keys(self) -> list[bytes]:
+        """Returns the keys in slot order."""
+        found: list[bytes] = []
+        slots, resting = self._slots, self.resting
+        for start in range(0, len(slots), _RUN_SLOTS):
+            if self._is_dense and self._run_sizes[start // _RUN_SLOTS] == 0:
+                continue
+            for at in range(start, min(start + _RUN_SLOTS, len(slots))):
+                slot = slots[at]
+                if slot is NO_KEYS:
+                    continue
+                if resting is None and isinstance(slot, dict):
+                    for key in slot:
+                        found.append(key)  # compiled, this needs no iterator object
+                else:
+                    found.extend(self.keys_of(at if self._is_dense else self._numbers[at]))
+        return found
+
     def kinds(self, number: int) -> list[tuple[bytes, type]]:
         awake, resting = [(key, kind_of(value)) for key, value in self[number].items()], self.resting
         return awake if resting is None else awake + resting.kinds(number)
