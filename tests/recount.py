@@ -34,6 +34,7 @@ def check_counts(space):
         if not database.size:
             assert database.counts() == (0, 0)
             continue
+        assert database.all_keys() == list(database.keys())
         fresh = Database(database.id)
         fresh.count_uses(database.uses.rng)
         for key in database.keys():  # noqa: SIM118
@@ -45,6 +46,12 @@ def check_counts(space):
         assert database.counts() == fresh.counts(), "the memory count differs from a recount"
         assert database.tally.volatile_hash_count() == fresh.tally.volatile_hash_count()
         assert database.tally.series == fresh.tally.series
+        assert _keys_by_label(database) == _keys_by_label(fresh)
     used = [database for database in space.by_id if database.size]
     assert space.used() == used
     assert space.counts() == tuple(sum(database.counts()[at] for database in used) for at in (0, 1))
+
+
+def _keys_by_label(database):
+    index = database.tally.labels
+    return {pair: set(index.keys_with(pair)) for pair in index._keys} if index else {}

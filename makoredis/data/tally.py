@@ -6,6 +6,7 @@ report when it is done. Reads and checkpoints change which pages are in memory, 
 
 from typing import Final
 
+from makoredis.data.label_index import LabelIndex
 from makoredis.data.resting.sums import Sums
 from makoredis.data.sizes import KEY_BYTES, STRING_BYTES, can_be_cold, is_droppable, memory_bytes
 from makoredis.data.slot_array import DENSE_FROM
@@ -48,6 +49,8 @@ class Tally:
         self._paged: dict[bytes, List | Stream] = NO_ENTRIES
         self.series: dict[bytes, TimeSeries] = NO_ENTRIES
         """The time series, so that a query by labels passes over no other keys. They are never cold."""
+        self.labels: LabelIndex | None = None
+        """The labels of `series`, from the first one on."""
 
     def add(self, key: bytes, value: Value) -> None:
         if isinstance(value, (List, Stream)) and value.is_paged:
@@ -56,7 +59,13 @@ class Tally:
         elif type(value) is TimeSeries:
             self.series = self.series or {}
             self.series[key] = value
+            self.relabel(key, value.settings.labels)
         self._count(value, 1)
+
+    def relabel(self, key: bytes, labels: list[tuple[bytes, bytes]]) -> None:
+        """Notes the labels that a time series has from now on."""
+        index = self.labels = self.labels or LabelIndex()
+        index.put(key, labels)
 
     def add_packed(self, sums: Sums) -> None:
         """Counts the names and values of pages that were loaded whole."""
@@ -73,6 +82,7 @@ class Tally:
             self._paged.pop(key, None)
         if type(value) is TimeSeries:
             delete(self.series, key)
+            self.relabel(key, [])
 
     def will_change(self, value: Value) -> None:
         if self._edited is value:

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Iterable, Sequence
+from operator import itemgetter
 from typing import Any
 
 from resp.numbers import format_double
@@ -21,6 +22,8 @@ Row = tuple[int, Sequence[float]]
 def format_value(value: float) -> bytes:
     """A sample's value for RESP2: with the fewest digits, and with an exponent below 1."""
     magnitude = abs(value)
+    if 1 <= magnitude < 10_000:  # as a score is written, which is faster
+        return format_double(value)
     if 1 <= magnitude < _WHOLE_MAX:
         whole = int(value)
         return b"%d" % whole if whole == value else repr(value).encode()
@@ -55,7 +58,8 @@ def rows_reply(rows: Sequence[Row], protocol: int) -> Raw:
     form, write = (b"+%b\r\n", format_value) if protocol == 2 else (b",%b\r\n", format_double)
     count = len(rows[0][1]) if rows else 0
     row_form = b"*%d\r\n:%%d\r\n" % (1 + count) + form * count
-    return Raw(b"*%d\r\n" % len(rows) + b"".join([row_form % (at, *map(write, values)) for at, values in rows]))
+    columns = [map(write, column) for column in zip(*map(itemgetter(1), rows))]
+    return Raw(b"*%d\r\n" % len(rows) + b"".join(map(row_form.__mod__, zip(map(itemgetter(0), rows), *columns))))
 
 
 def pairs_reply(pairs: Iterable[tuple[Any, Any]], protocol: int) -> Any:

@@ -1,13 +1,13 @@
 """TS.QUERYINDEX, TS.QUERYLABELS, TS.MGET, TS.MRANGE and TS.MREVRANGE: series that are found by their labels.
 
-There is no index: all series of the database are looked at. What is found (`find`) and how it is shown (`show`) are
+Only the series that meet the rarest condition are looked at. What is found (`find`) and how it is shown (`show`) are
 apart, so that each shard can do the first, and one node the second for all of them.
 """
 
 import math
 from collections.abc import Callable, Iterable, Sequence
 from heapq import merge
-from itertools import groupby, islice
+from itertools import chain, groupby, islice
 from operator import itemgetter, neg
 from typing import Any
 
@@ -24,6 +24,7 @@ from makoredis.commands.time_series.rows import GapBudget
 from makoredis.commands.time_series.series import last_row
 from makoredis.data.access import Access
 from makoredis.data.aggregation import AGGREGATIONS, BY_NAME, Aggregation
+from makoredis.data.tally import Tally
 from makoredis.data.values import TimeSeries
 from resp.replies import Map, Reply, SetReply
 
@@ -173,9 +174,20 @@ def find(access: Access, selection: Selection) -> list[Found]:
     """The series that meet all conditions, with what is wanted of them. Raises: ClientError."""
     access.walk(None, TimeSeries)
     matches = matcher(selection.conditions)
-    chosen = [(key, value) for key, value in access.database.tally.series.items() if matches(value.settings.labels)]
+    tally = access.database.tally
+    candidates = [(key, tally.series[key]) for key in _candidates(tally, selection.conditions)]
+    chosen = [(key, series) for key, series in candidates if matches(series.settings.labels)]
     gaps = GapBudget()
     return [_found(access, selection, key, series, gaps) for key, series in chosen if access.is_live(key)]
+
+
+def _candidates(tally: Tally, conditions: list[Condition]) -> Iterable[bytes]:
+    """Returns the keys that have one of a condition's values, for the condition with the fewest."""
+    index, wanted = tally.labels, [each for each in conditions if each.is_wanted and each.values is not None]
+    if index is None or not wanted:
+        return tally.series
+    choices = ([index.keys_with((each.label, value)) for value in sorted(each.values or ())] for each in wanted)
+    return dict.fromkeys(chain.from_iterable(min(choices, key=lambda groups: sum(map(len, groups)))))
 
 
 def _found(access: Access, selection: Selection, key: bytes, series: TimeSeries, gaps: GapBudget) -> Found:

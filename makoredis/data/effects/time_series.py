@@ -32,6 +32,7 @@ class TimeSeriesSet(Wire, tag=110):
         assert isinstance(value, TimeSeries)
         undo = TimeSeriesSet(self.db, self.key, value.settings)
         value.settings = self.settings
+        database.tally.relabel(self.key, self.settings.labels)
         return undo
 
 

@@ -100,7 +100,7 @@ class TimeSeries(ModuleValue):
     __hash__ = None  # type: ignore[assignment]  # mutable
 
     def memory_bytes(self) -> int:
-        names = sum(len(label) + len(value) + 120 for label, value in self.settings.labels)
+        names = sum(len(label) + len(value) + 170 for label, value in self.settings.labels)
         return 500 + SAMPLE_BYTES * len(self.timestamps) + names + 300 * len(self.rules)
 
     # -- looking

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.registry import load
+from makoredis.commands.time_series import selections
 from makoredis.commands.time_series.options import parse_compactions
 from makoredis.commands.time_series.replies import format_value
 from makoredis.data.access import Access
@@ -21,6 +22,7 @@ from makoredis.data.rdb.errors import BadFormat
 from resp.decode import decode
 from resp.encode import encode
 from resp.replies import Double, Error, Map, SetReply, Simple
+from tests.recount import check_counts
 
 COMMANDS = load()
 NOW_MS = 1000
@@ -177,6 +179,38 @@ def test_series_by_their_labels() -> None:
         ["b", [["floor", "2"], ["x", None]], [40, "6"]]
     ]
     assert server.run("TS.MGET WITHLABELS FILTER floor=2", 3) == {"b": [{"type": "room", "floor": "2"}, [40, 6.0]]}
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_query_by_labels_follows_changes_and_their_rollback(seed: int) -> None:
+    rng, server = Random(seed), Server()
+    lines = [
+        "TS.CREATE {} LABELS x {} y {}",
+        "TS.ALTER {} LABELS x {} x {}",
+        "TS.ALTER {} LABELS",
+        "DEL {}",
+        "SET {} 1",
+    ]
+    lines += ["RENAME {} {}", "COPY {} {} REPLACE"]
+    for _ in range(300):
+        access = Access(server.space, rng, now_ms=NOW_MS)
+        name, *words = rng.choice(lines).format(*rng.choices("abcd", k=3)).encode().split()
+        with suppress(ClientError):
+            COMMANDS[name.decode()].handler(access, *words)
+        if rng.random() < 0.3:
+            access.rollback_to(0, 0)
+        series = server.space.by_id[0].tally.series
+        expected = [key for key in series if {(b"x", b"a"), (b"x", b"b")} & {*series[key].settings.labels}]
+        assert server.run("TS.QUERYINDEX x=(a,b)") == sorted(key.decode() for key in expected)
+    check_counts(server.space)
+
+
+def test_a_query_looks_only_at_the_series_of_its_rarest_label(monkeypatch: pytest.MonkeyPatch) -> None:
+    server = Server(*(f"TS.CREATE s{number} LABELS kind meter id {number}" for number in range(100)))
+    seen: list[Any] = []
+    monkeypatch.setattr(selections, "matcher", lambda _: lambda labels: seen.append(labels) or True)
+    assert server.run("TS.QUERYINDEX kind=meter id=(7,8)") == ["s7", "s8"]
+    assert len(seen) == 2
 
 
 def test_labels_of_series() -> None:
