@@ -115,7 +115,8 @@ def _sort(access: Access, key: bytes, options: _Options) -> list[Any]:
         elements = _as_they_are(access, value, start, stop, options.is_descending)
     if not options.gets:
         return elements
-    return [_look_up(access, pattern, element) for element in elements for pattern in options.gets]
+    patterns = [_Pattern(text) for text in options.gets]
+    return [pattern.look_up(access, element) for element in elements for pattern in patterns]
 
 
 def _as_they_are(access: Access, value: Sortable, start: int, stop: int, is_descending: bool) -> list[bytes]:
@@ -134,12 +135,16 @@ def _ordered(access: Access, elements: list[bytes], options: _Options) -> list[b
     by = options.by
     if by is None and options.is_alphabetic:
         return sorted(elements, reverse=options.is_descending)
-    weights = elements if by is None else [_look_up(access, by, element) for element in elements]
+    pattern = _Pattern(b"#" if by is None else by)
+    weights = [pattern.look_up(access, element) for element in elements]
+    order = list(range(len(elements)))
     if options.is_alphabetic:
         keyed: list[Any] = [(weight is not None, weight or b"") for weight in weights]
-    else:
-        keyed = [(0.0 if weight is None else _score(weight), element) for weight, element in zip(weights, elements)]
-    order = sorted(range(len(elements)), key=keyed.__getitem__, reverse=options.is_descending)
+    else:  # two stable sorts by one key each are faster than one of pairs
+        keyed = [0.0 if weight is None else _score(weight) for weight in weights]
+        if len(set(keyed)) < len(keyed):
+            order.sort(key=elements.__getitem__, reverse=options.is_descending)
+    order.sort(key=keyed.__getitem__, reverse=options.is_descending)
     return [elements[at] for at in order]
 
 
@@ -148,6 +153,8 @@ def _score(raw: bytes) -> float:
 
     Raises: ClientError when it isn't a number, or one out of range.
     """
+    if (value := parse_double(raw)) is not None:
+        return value
     text = raw.partition(b"\x00")[0]
     if not text:
         return 0.0
@@ -157,20 +164,22 @@ def _score(raw: bytes) -> float:
     return value
 
 
-def _look_up(access: Access, pattern: bytes, element: bytes) -> bytes | None:
-    """The string, or field of a hash, at the key that a pattern names for an element; `#` is the element itself."""
-    if pattern == b"#":
-        return element
-    prefix, star, rest = pattern.partition(b"*")
-    if not star:
-        return None
-    suffix, arrow, field = rest.partition(b"->")
-    if not field:
-        suffix, arrow = rest, b""
-    value = access.get(prefix + element + suffix)
-    if arrow:
-        return value.get(field) if isinstance(value, Hash) and not access.is_field_expired(value, field) else None
-    return bytes(value) if isinstance(value, bytes | bytearray) else None
+class _Pattern:
+    """Names a string, or a field of a hash, for each element. `#` is the element itself."""
+
+    def __init__(self, text: bytes) -> None:
+        prefix, star, rest = text.partition(b"*")
+        suffix, _, field = rest.partition(b"->")
+        self._is_element, self._has_star = text == b"#", len(star) > 0
+        self._prefix, self._suffix, self._field = prefix, suffix if field else rest, field
+
+    def look_up(self, access: Access, element: bytes) -> bytes | None:
+        if not self._has_star:
+            return element if self._is_element else None
+        value, field = access.get(self._prefix + element + self._suffix), self._field
+        if len(field) > 0:
+            return value.get(field) if isinstance(value, Hash) and not access.is_field_expired(value, field) else None
+        return value if isinstance(value, bytes) else bytes(value) if isinstance(value, bytearray) else None
 
 
 def _store(access: Access, destination: bytes, result: list[Any]) -> int:
