@@ -269,8 +269,14 @@ class SlotArray:
     def pop(self, number: int, key: bytes) -> Content | None:
         """Takes an awake key out of its slot, and frees the slot's dict with the last one: a dict does not shrink."""
         slot = self[number]
-        value = slot.pop(key, None)
-        if value is not None and _length(slot) == 0:
+        value = value_in(slot, key)
+        if value is None:
+            return None
+        if isinstance(slot, dict):
+            del slot[key]  # compiled, `pop` is looked up by its name
+        else:
+            slot.pop(key)
+        if _length(slot) == 0:
             if self._resting_count(number) == 0:
                 self._close(number)
             else:
