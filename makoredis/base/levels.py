@@ -48,6 +48,9 @@ ARRIVAL_TIMES: Final = 10
 SHARED_WATCHES: Final = 10
 """Blocks behind WATCH share a group commit, and the votes name the watches that have failed."""
 
+LONG_STRINGS: Final = 10
+"""A long reply may be a string that takes steps to prepare."""
+
 LEVEL_MAX: Final = 10
 """CONTRIBUTING.md says how to add a level."""
 

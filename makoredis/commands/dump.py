@@ -6,6 +6,7 @@ from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, int64
 from makoredis.commands.registry import command
 from makoredis.commands.time_series.ties import cut_ties
+from makoredis.commands.vectors.dumps import dump_vector_set
 from makoredis.data import blocks, events
 from makoredis.data.access import Access
 from makoredis.data.effects import Delete, PutValue
@@ -17,6 +18,7 @@ from makoredis.data.rdb.payload import is_intact
 from makoredis.data.rdb.payload import restore as restore_value
 from makoredis.data.uses import USE_COUNT_MAX
 from makoredis.data.values import Document, TimeSeries
+from makoredis.data.values.vector_set import VectorSet
 from resp.replies import OK, Reply
 
 KEY_EXISTS = ClientError("BUSYKEY Target key name already exists.")
@@ -42,6 +44,8 @@ class _Options:
 def dump(access: Access, key: bytes) -> bytes | None:
     content = access.find(key, is_use=True)
     value = access.database.scan(key) if isinstance(content, Cold) else content
+    if isinstance(value, VectorSet):
+        return dump_vector_set(access, value)
     return None if value is None else dump_value(value, access.space.config)
 
 

@@ -13,6 +13,7 @@ from makoredis.data import excerpts, paging
 from makoredis.data.access import Access
 from makoredis.data.values import List, Stream
 from makoredis.data.values.stream import ID_MAX, StreamId, pack_id, unpack_id
+from resp.encode import RESP2, encode
 from resp.replies import Reply
 
 PIECE_BYTES = 256 << 10
@@ -33,6 +34,19 @@ class LongRange(Exception):
     def piece(self, cursor: Cursor) -> tuple[list[Reply], Cursor]:
         """The next elements. Raises: Unreadable."""
         raise TypeError("each kind of range has its own")
+
+    def encoded_piece(self, cursor: Cursor) -> tuple[bytes, Cursor]:
+        """Returns the next part of the reply behind its header. Raises: Unreadable."""
+        elements, following = self.piece(cursor)
+        return encode(elements, RESP2).partition(b"\r\n")[2], following  # strings and arrays are the same in RESP3
+
+    def prepare(self) -> bool:
+        """Takes a step of the work that has to precede the first piece. Returns whether that work is done."""
+        return True
+
+
+class LongString(LongRange):
+    """The reply is a string of `count` bytes."""
 
 
 class _ListRange(LongRange):

@@ -12,6 +12,7 @@ from makoredis.data.encoding import decode_value
 from makoredis.data.rdb.payload import dump
 from makoredis.data.values import Array, Document, Hash, List, Set, SortedSet, Value
 from makoredis.data.values.stream import id_text, unpack_id
+from makoredis.data.values.vector_set import with_links
 from resp.numbers import format_double
 
 Command = tuple[Any, ...]
@@ -53,7 +54,7 @@ def whole_value(key: bytes, value: Value, deadline_ms: int) -> list[Command]:
     elif isinstance(value, Document):
         commands = [("JSON.SET", key, b"$", json_text.encode(value.root))]
     else:
-        commands = [("RESTORE", key, b"0", dump(value, _CONFIG, compressible_bytes=0))]
+        commands = [("RESTORE", key, b"0", dump(with_links(value), _CONFIG, compressible_bytes=0))]
     return [("DEL", key), *commands, *(_set_deadline(e.SetDeadline(0, key, deadline_ms)) if deadline_ms else ())]
 
 

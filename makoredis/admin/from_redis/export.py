@@ -32,15 +32,14 @@ from makoredis.admin.from_redis.definitions import catalog_of
 from makoredis.admin.from_redis.held_deadlines import field_deadlines
 from makoredis.admin.loader.backup_file import BackupFile, NotABackup, damaged_texts, left_out_text
 from makoredis.admin.loader.target import as_dict
-from makoredis.admin.loader.to_rdb import convert, with_links
+from makoredis.admin.loader.to_rdb import convert
 from makoredis.base.files import open_large
 from makoredis.base.uptime import monotonic
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb.file import FileWriter
 from makoredis.data.rdb.payload import restore
-from makoredis.data.rdb.types import HASH_DEADLINES, MODULE
-from makoredis.data.values.vector_set import VectorSet
+from makoredis.data.rdb.types import HASH_DEADLINES
 from makoredis.search.catalog import definitions as indexes_of
 from makoredis.search.catalog import dictionaries
 from makoredis.server.state.takeovers import released
@@ -137,7 +136,7 @@ def _from_backup(
             return None
         try:
             backup = BackupFile(stored)
-            count = convert(backup, file, REDIS_VERSION, show, compresses=compresses, links=True)
+            count = convert(backup, file, REDIS_VERSION, show, compresses=compresses)
         except NotABackup as error:
             raise Failed(f"the node sent an invalid backup: {error}") from None
         finally:
@@ -214,10 +213,7 @@ def _dump_keys(wire: Wire, writer: FileWriter) -> int:
     try:
         for db in sizes:
             for key, payload, deadline_ms in _entries(wire, db):
-                if payload[0] == MODULE and isinstance(value := restore(payload), VectorSet):
-                    writer.put(db, key, with_links(value), deadline_ms)
-                else:
-                    writer.put_payload(db, key, payload, deadline_ms)
+                writer.put_payload(db, key, payload, deadline_ms)
                 count += 1
                 progress.show(count, f"{count:,} keys exported")
     finally:

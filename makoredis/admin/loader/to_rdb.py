@@ -10,41 +10,21 @@ from collections.abc import Callable, Iterator
 from typing import IO
 
 from makoredis.admin.loader.backup_file import BackupFile, NotABackup, incomplete_text
-from makoredis.data.values import Hash, Value
-from makoredis.data.values.vector_set import VectorSet
+from makoredis.data.values import Hash
 from makoredis.server.state.takeovers import TAKEOVERS, release, takeovers_of
 from makoredis.server.transfer.rdb_file import Key, keys_in_memory, origin_of, write_file
 
 
 def convert(
-    backup: BackupFile,
-    file: IO[bytes],
-    version: bytes,
-    show: Callable[[int], object] = int,
-    *,
-    compresses: bool = True,
-    links: bool = False,
+    backup: BackupFile, file: IO[bytes], version: bytes, show: Callable[[int], object] = int, *, compresses: bool = True
 ) -> int:
     """Writes the lowest version of the format that holds the data. Returns the number of keys.
 
     Args:
         show: is told now and then how many keys are written.
-        links: whether vector sets get a graph.
     Raises: NotABackup, OSError.
     """
-    keys = _live_keys(backup, show)
-    if links:
-        keys = ((number, key, with_links(value), deadline_ms) for number, key, value, deadline_ms in keys)
-    return write_file(file, backup.definitions(), keys, origin_of(version), compresses=compresses)
-
-
-def with_links(value: Value) -> Value:
-    """Returns a vector set as Redis can search it, and any other value as it is."""
-    if not isinstance(value, VectorSet):
-        return value
-    from makoredis.data.vector_graph import LinkedVectorSet  # numpy takes a fifth of a second and 17 MB
-
-    return LinkedVectorSet(value)
+    return write_file(file, backup.definitions(), _live_keys(backup, show), origin_of(version), compresses=compresses)
 
 
 def _live_keys(backup: BackupFile, show: Callable[[int], object]) -> Iterator[Key]:

@@ -136,6 +136,10 @@ class RangePiece(Wire, tag=151):
     data: bytes = b""
     cursor: tuple[int, bytes] | None = None
     count: int = 0
+    is_string: bool = False
+    """The elements are the bytes of one string."""
+    is_pending: bool = False
+    """The first piece is not ready. Each request for it does a step of the work."""
 
 
 class Result(Wire):

@@ -46,6 +46,10 @@ class ModuleWriter:
         """An integer of 64 bits. A counter that has outgrown them wraps around, as the module's does."""
         self._kind(_UNSIGNED).length(value % (2 * _INT64_END))
 
+    def encoded(self, primitives: bytes) -> None:
+        """Writes primitives that have their kinds already."""
+        self._writer.raw(primitives)
+
     def single(self, value: float) -> None:
         """A number in four bytes."""
         self._kind(_FLOAT).raw(_FLOAT_FORM.pack(value))

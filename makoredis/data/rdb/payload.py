@@ -1,7 +1,7 @@
 """The payloads of DUMP and RESTORE: a type and a value, or function libraries; then two bytes of version, and eight of
 CRC64 of all before them."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from io import BytesIO
 
 from makoredis.data.config import DataConfig
@@ -10,10 +10,13 @@ from makoredis.data.rdb.crc64 import crc64
 from makoredis.data.rdb.decode import read_value
 from makoredis.data.rdb.encode import type_of, write_value
 from makoredis.data.rdb.errors import BadFormat
+from makoredis.data.rdb.module import ModuleWriter, write_end, write_type
 from makoredis.data.rdb.reader import Reader
 from makoredis.data.rdb.writer import COMPRESSIBLE_BYTES, Writer
-from makoredis.data.values import Value
+from makoredis.data.values import ModuleValue, Value
 
+_CHECKED_BYTES = 1 << 20
+"""One step adds this many bytes to a checksum."""
 _VERSION_BYTES = 2
 _CHECKSUM_BYTES = 8
 FOOTER_BYTES = _VERSION_BYTES + _CHECKSUM_BYTES
@@ -26,6 +29,20 @@ def dump(value: Value, config: DataConfig, compressible_bytes: int = COMPRESSIBL
     writer.byte(type)
     write_value(writer, type, value, config)
     return _finish(writer, types.VERSIONS.get(type, types.VERSION_WRITTEN))
+
+
+def dump_in_steps(writer: Writer, value: ModuleValue) -> Iterator[None]:
+    """Writes the payload of a module's value, which must not change meanwhile."""
+    writer.byte(types.MODULE)
+    write_type(writer, value.name, value.version)
+    yield from value.save_in_steps(ModuleWriter(writer))
+    write_end(writer)
+    writer.integer(types.VERSIONS.get(types.MODULE, types.VERSION_WRITTEN), _VERSION_BYTES)
+    checksum = 0
+    for start in range(0, len(writer.out), _CHECKED_BYTES):
+        checksum = crc64(writer.out[start : start + _CHECKED_BYTES], checksum)
+        yield None
+    writer.integer(checksum, _CHECKSUM_BYTES)
 
 
 def _finish(writer: Writer, version: int) -> bytes:

@@ -10,15 +10,14 @@ Invariants:
 * Row r of `vectors`, `norms` and `reaches` belongs to the element `names[r]`, and `rows` says so.
 * There are no gaps: when an element goes, that of the last row takes its place.
 
-Left out: the graph's links, which are read and forgotten. Only an export writes some (`data.vector_graph`). A Redis
-that loads a value without links has all its elements, but finds only one of them, unless it is asked for the TRUTH.
+A graph that is read is forgotten, and the stored form has none. `with_links` makes one for what a Redis may load.
 """
 
 from array import array
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from enum import IntEnum
 from struct import Struct
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import TYPE_CHECKING, ClassVar, Final, TypeVar
 
 from sortedcontainers import SortedDict
 
@@ -41,8 +40,7 @@ _HAS_PROJECTION: Final = 1
 _HAS_ATTRIBUTES: Final = 2
 _NODE: Final = 1 << 24
 """A node of level 0, in the form that also tells its worst link."""
-_LINKED_NODE: Final = 0
-"""This is a node of level 0 in the older form, whose worst link Redis finds by itself."""
+_NODE_NUMBERS: Final = 6
 _NODE_NUMBERS_MIN: Final = 5
 _TWO_FLOATS = Struct("<ff")
 _ROW_BYTES: Final = 170
@@ -125,10 +123,6 @@ class VectorSet(ModuleValue):
         size = self.form.vector_bytes()
         return Vector(bytes(self.vectors[row * size : (row + 1) * size]), self.norms[row], self.reaches[row])
 
-    def neighbours(self, row: int) -> Sequence[int]:
-        """Returns the rows that a row is linked to when it is saved."""
-        return ()
-
     # -- changing; effects only
 
     def put(self, element: bytes, vector: Vector) -> Vector | None:
@@ -198,9 +192,13 @@ class VectorSet(ModuleValue):
 
     def save_in_steps(self, writer: "ModuleWriter") -> Iterator[None]:
         copy = VectorSet(self.form)
-        copy.names, copy.attributes = self.names.copy(), self.attributes.copy()
-        copy.vectors, copy.norms, copy.reaches = self.vectors[:], self.norms[:], self.reaches[:]
+        copy.copy_elements(self)
         return copy._save_steps(writer)
+
+    def copy_elements(self, other: "VectorSet") -> None:
+        """Takes a copy of all that saving another set needs."""
+        self.names, self.attributes = other.names.copy(), other.attributes.copy()
+        self.vectors, self.norms, self.reaches = other.vectors[:], other.norms[:], other.reaches[:]
 
     def _save_steps(self, writer: "ModuleWriter") -> Iterator[None]:
         form, links = self.form, self.form.links
@@ -217,12 +215,14 @@ class VectorSet(ModuleValue):
             if self.attributes:
                 writer.string(self.attributes.get(element, b""))
             writer.string(self.vectors[row * size : (row + 1) * size])
-            two_floats = _TWO_FLOATS.pack(self.norms[row], self.reaches[row])
-            ids = [each + 1 for each in self.neighbours(row)]
-            node = (_LINKED_NODE, len(ids), max(2 * links, len(ids)), *ids) if ids else (_NODE, 0, 2 * links, 0)
-            for number in (len(node) + 2, row + 1, *node, int.from_bytes(two_floats, "little")):
-                writer.unsigned(number)
+            self._save_node(writer, row)
+            writer.unsigned(int.from_bytes(_TWO_FLOATS.pack(self.norms[row], self.reaches[row]), "little"))
             yield
+
+    def _save_node(self, writer: "ModuleWriter", row: int) -> None:
+        """Writes a node of the graph up to its last number."""
+        for number in (_NODE_NUMBERS, row + 1, _NODE, 0, 2 * self.form.links, 0):
+            writer.unsigned(number)
 
     @classmethod
     def load(cls, reader: "ModuleReader", version: int) -> "VectorSet":
@@ -256,6 +256,18 @@ class VectorSet(ModuleValue):
         if not count:
             raise EmptyCollection("an empty vector set")
         return value
+
+
+_Value = TypeVar("_Value")
+
+
+def with_links(value: _Value) -> "_Value | VectorSet":
+    """Returns a copy of a vector set that is saved as Redis can search it, and any other value as it is."""
+    if not isinstance(value, VectorSet):
+        return value
+    from makoredis.data.vector_graph import LinkedVectorSet  # numpy takes a fifth of a second and 17 MB
+
+    return LinkedVectorSet(value)
 
 
 def _load_projection(reader: "ModuleReader", dimension: int) -> int:

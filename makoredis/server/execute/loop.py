@@ -289,12 +289,15 @@ class Execution:
 
     def _stream(self, request: Request, long: LongRange, nanos: list[int]) -> bytes:
         """Returns a placeholder. The request stops behind it, so a client has few ranges at a time."""
-        entry = self.handlers.views.add(long)
-        request.own_notes().long_ranges.append(entry)
+        reply = self.handlers.views.whole_reply(long)
+        if reply is None:
+            entry = self.handlers.views.add(long)
+            request.own_notes().long_ranges.append(entry)
+            reply = entry[1]
         self.access.may_stream = False
         started, self._clock, self._deadline = self._clock, _nanoseconds(), 0
         nanos.append(self._clock - started)
-        return entry[1]
+        return reply
 
     def _fail_step(
         self, request: Request, at: int, nanos: list[int], error: ClientError | None, error_count: int

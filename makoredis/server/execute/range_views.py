@@ -7,10 +7,10 @@ which the client gets if the range is gone by then.
 from makoredis.base import console
 from makoredis.base.errors import Unreadable
 from makoredis.base.ids import NodeId
+from makoredis.base.levels import LONG_STRINGS
 from makoredis.cluster.net.batch_messages import RangePiece, RangeRequest
 from makoredis.cluster.node import Node
-from makoredis.commands.long_ranges import LongRange
-from resp.encode import RESP2, encode
+from makoredis.commands.long_ranges import LongRange, LongString
 
 UNUSED_SECONDS = 30.0
 """A range is dropped if nobody asks for it, as when its request was rolled back."""
@@ -26,6 +26,18 @@ class RangeViews:
         self._ranges: dict[bytes, tuple[LongRange, float]] = {}
         """By placeholder, with the time at which it is dropped."""
 
+    def whole_reply(self, long: LongRange) -> bytes | None:
+        """Returns a string's reply, made at once, while some node may be unable to fetch it in pieces."""
+        if not isinstance(long, LongString) or self._node.levels.active >= LONG_STRINGS:
+            return None
+        while not long.prepare():
+            continue
+        parts, cursor = [b"$%d\r\n" % long.count], (0, b"")
+        while cursor[0] < long.count:
+            data, cursor = long.encoded_piece(cursor)
+            parts.append(data)
+        return b"".join(parts)
+
     def add(self, long: LongRange) -> tuple[int, bytes]:
         """Returns this node and a placeholder. That is random, so no value contains it."""
         long.__traceback__ = None
@@ -39,14 +51,16 @@ class RangeViews:
         long, _ = self._ranges.pop(placeholder, (None, 0.0))
         if long is None or cursor is None:
             return RangePiece(placeholder, 0)
+        if not long.prepare():
+            self._ranges[placeholder] = (long, self._node.now() + UNUSED_SECONDS)
+            return RangePiece(placeholder, cursor[0], cursor=cursor, is_pending=True)
         try:
-            elements, following = long.piece(cursor)
+            data, following = long.encoded_piece(cursor)
         except Unreadable as error:
             console.log("error" if error.__cause__ else "warning", f"a long reply ends early: {error}")
             return RangePiece(placeholder, 0)
         self._ranges[placeholder] = (long, self._node.now() + IDLE_SECONDS)
-        data = encode(elements, RESP2).partition(b"\r\n")[2]  # strings and arrays are the same in RESP3
-        return RangePiece(placeholder, cursor[0], data, following, long.count)
+        return RangePiece(placeholder, cursor[0], data, following, long.count, isinstance(long, LongString))
 
     def serve(self, sender: NodeId, request: RangeRequest) -> None:
         piece = self.answer(request)

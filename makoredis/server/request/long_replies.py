@@ -100,15 +100,16 @@ class LongReplies:
             console.log("warning", f"closed client {session.address} in the middle of a long reply: {reason}")
             self._clients.hang_up(session, "the rest of a long reply is lost")
             self._clients.end(session, "the rest of a long reply is lost")
-        elif is_first:
+        elif is_first and not piece.is_pending:
             before, _, reply.data = reply.data.partition(piece.placeholder)
-            head = piece.placeholder if piece.cursor is None else b"*%d\r\n" % piece.count
+            header = (b"$%d\r\n" if piece.is_string else b"*%d\r\n") % piece.count
+            head = piece.placeholder if piece.cursor is None else header
             session.connection.send(before + head)
         if piece.data:
             session.connection.send(piece.data)
         reply.asked_at = reply.resend_at = 0.0
         reply.connected_at = self._node.now()
-        if piece.cursor is not None and piece.cursor[0] < piece.count:
+        if piece.cursor is not None and (piece.is_pending or piece.cursor[0] < piece.count):
             reply.cursor = piece.cursor
         else:
             reply.cursor = (0, b"")

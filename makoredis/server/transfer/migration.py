@@ -24,6 +24,7 @@ from dataclasses import dataclass, field
 
 from makoredis.base.record import record
 from makoredis.base.uptime import monotonic
+from makoredis.commands.vectors.dumps import NOT_IN_BLOCK
 from makoredis.server.net.reactor import Reactor
 from makoredis.server.sessions.session import Session
 from makoredis.server.transfer.client_thread import ClientThread, Connection, Ends, Words, checked
@@ -140,6 +141,8 @@ class Migration(ClientThread):
         if self.order.copies:
             *_, replies = checked(here.ask([(b"MULTI",), *reads, (b"EXEC",)]))
             assert isinstance(replies, list)
+            if Error(NOT_IN_BLOCK.text.encode()) in replies:
+                replies = here.ask(reads)
         else:
             _, *replies = checked(here.ask([(b"WATCH", *asked), *reads]))
         found, read_ms = {}, (began_ms, 1000 * monotonic())

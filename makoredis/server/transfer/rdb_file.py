@@ -9,6 +9,7 @@ from makoredis.data.paging import is_paged
 from makoredis.data.rdb.file import FileWriter
 from makoredis.data.rdb.steps import value_pieces
 from makoredis.data.values import Value
+from makoredis.data.values.vector_set import with_links
 from makoredis.search.rdb.encode import sections
 from makoredis.version import VERSION
 
@@ -50,7 +51,7 @@ def write_file(
             form, pieces = value_pieces(value, definitions, writer.compressible_bytes)
             writer.put_pieces(number, key, form, pieces, deadline_ms)
         else:
-            writer.put(number, key, value, deadline_ms)
+            writer.put(number, key, with_links(value), deadline_ms)
         count += 1
     writer.finish()
     return count
