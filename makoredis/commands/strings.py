@@ -61,7 +61,7 @@ def _put(access: Access, key: bytes, value: bytes, deadline_ms: int = 0, notes_e
         access.find(key)
     database.note_use_now(key, access.now_ms)
     effect = SetString(database.id, key, value, deadline_ms)
-    if access.notes_new:
+    if access.notes_new or access.space.config.uses_are_changes:
         access.apply(effect)
     else:
         access.undo.append(put_string(database, key, value, deadline_ms))  # access.apply, without the calls
@@ -281,7 +281,7 @@ def _add(access: Access, key: bytes, amount: int) -> int:
         raise OVERFLOW
     text = b"%d" % total
     effect = SetString(access.database.id, key, text, KEEP_DEADLINE)
-    if access.notes_new:
+    if access.notes_new or access.space.config.uses_are_changes:
         access.apply(effect)
     else:
         access.undo.append(put_string(access.database, key, text, KEEP_DEADLINE))  # access.apply, without the calls

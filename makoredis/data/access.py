@@ -18,6 +18,7 @@ from makoredis.data.effects import Delete, Effect, ExchangeDatabases, HashDelete
 from makoredis.data.effects.base import Forget
 from makoredis.data.key_order import BUILD_STEP_KEYS, KeyOrder, KeyRange, Row
 from makoredis.data.keyspace import Cold, Content, Database, Keyspace, kind_of
+from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.data.values import TYPE_NAMES, Hash, List, Set, SortedSet, Stream, Value
 
 _NEVER: Final = 1 << 61
@@ -121,12 +122,13 @@ class Access:
 
     def get(self, key: bytes) -> Value | None:
         """The value of a key, None when missing or past its deadline (then its deletion becomes an effect)."""
-        database = self.database
+        database, is_use = self.database, not self.space.config.uses_are_changes
         if self.notes_absent and not self.is_replica:
             value = database.get(key)
-            database.note_use_now(key, self.now_ms)
+            if is_use:
+                database.note_use_now(key, self.now_ms)
         else:
-            value = database.read(key, self.now_ms)
+            value = database.read(key, self.now_ms, is_use)
         if value is not None:
             deadline_ms = database.deadline(key)  # what `_live` does, without the call
             if deadline_ms != 0 and deadline_ms <= self.now_ms and self._has_deadlines():
@@ -148,6 +150,8 @@ class Access:
 
     def note_uses(self, names: Iterable[tuple[int, bytes]]) -> None:
         """Counts as using keys, by database number and name, whose values are read elsewhere."""
+        if self.space.config.uses_are_changes:
+            return
         for number, key in names:
             self.space.databases[number].note_use_now(key, self.now_ms)
 
@@ -173,7 +177,7 @@ class Access:
             content = database.stored(key)
             if isinstance(content, Cold):
                 if not self.has_expired(key):
-                    if is_use:
+                    if is_use and not self.space.config.uses_are_changes:
                         database.note_use_now(key, self.now_ms)
                     self.hits += 1 if self.counts_lookups else 0
                     return content
@@ -406,6 +410,8 @@ class Access:
         undo = effect.apply(self.space)
         self.undo.append(undo)
         self.effects.append(effect)
+        if self.space.config.uses_are_changes:
+            note_change(self.space, effect, self.now_ms)
         if is_bounded:
             self._check_growth()
         if self.notes_new and isinstance(undo, Forget):
@@ -423,6 +429,8 @@ class Access:
             undo.noted(self.space)
         self.undo.append(undo)
         self.effects.append(effect)
+        if self.space.config.uses_are_changes:
+            note_change(self.space, effect, self.now_ms)
         if self.space.config.value_bytes_max > 0:
             self._check_growth()
 
@@ -513,6 +521,13 @@ class Access:
     def force_record(self) -> None:
         """Has the transaction logged even if it changes nothing, by a notice of no class."""
         self.notices.append((0, b"", b"", 0))
+
+
+def note_change(space: Keyspace, effect: Effect, now_ms: int) -> None:
+    """Counts an applied effect as a use of its key, for the LRM policies."""
+    key = effect.key
+    if key is not None and 0 <= effect.db < SLOT_TABLE_DB and not isinstance(effect, Delete):
+        space.by_id[effect.db].note_any_use(key, now_ms)
 
 
 def first_deadline(database: Database, key: bytes) -> int:

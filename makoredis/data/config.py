@@ -53,6 +53,8 @@ class DataConfig:
     proto_max_bulk_len: int = 512 * 1024 * 1024
     counts_uses: bool = False
     """Whether OBJECT FREQ has an answer: an LFU policy is set."""
+    uses_are_changes: bool = False
+    """Whether only a change of a key counts as its use: an LRM policy is set."""
     shares_integers: bool = True
     """Whether OBJECT REFCOUNT shows small integers as shared: not while keys are evicted by their last use."""
     cold_values: bool = False

@@ -165,18 +165,18 @@ class Database:
         value = self._awake(key)
         return self._copy(key) if value is None else value
 
-    def read(self, key: bytes, now_ms: int) -> Value | None:
-        """Does the same as `peek`, and notes the use of a key that exists. Now and then that wakes it."""
+    def read(self, key: bytes, now_ms: int, is_use: bool = True) -> Value | None:
+        """Does the same as `peek`, and may note the use of a key that exists. Now and then it wakes the key."""
         resting = self._resting
         value = self.get(key) if resting is None or self.uses.rng is not None else self._awake(key)
         if value is None and resting is not None and len(record := self._record(key)) > 0:
             self._resting_reads += 1
             if self._resting_reads % WAKING_READS != 0:
-                if self.notes_uses:
+                if is_use and self.notes_uses:
                     resting.table.set_use_of_found(field_of(self.uses.at(now_ms)))
                 return resting.copy_of(record)
             value = self.get(key)
-        if value is not None:
+        if is_use and value is not None:
             self.note_use_now(key, now_ms)
         return value
 
@@ -323,7 +323,7 @@ class Database:
             self._count_new(number, key)
             census = self._census
             if census is not None and census.led_ms != 0 and key not in self.uses.recent:  # as by a slot migration
-                self._note_use(key, census.led_ms)
+                self.note_any_use(key, census.led_ms)
         else:
             self._dispose(key, old)
         return old
@@ -491,9 +491,10 @@ class Database:
     def note_use_now(self, key: bytes, now_ms: int) -> None:
         """Notes that a key is used."""
         if self.notes_uses:
-            self._note_use(key, now_ms)
+            self.note_any_use(key, now_ms)
 
-    def _note_use(self, key: bytes, now_ms: int) -> None:
+    def note_any_use(self, key: bytes, now_ms: int) -> None:
+        """Does the same, also for a client with NO-TOUCH."""
         uses = self.uses
         uses.note(key, now_ms)
         if len(uses.recent) > uses.recent_max:

@@ -53,7 +53,10 @@ POLICIES: dict[str, Policy | None] = {
     "volatile-lfu": Policy(True, Order.FREQUENCY),
     "volatile-random": Policy(True, Order.CHANCE),
     "volatile-ttl": Policy(True, Order.DEADLINE),
+    "allkeys-lrm": Policy(False, Order.USE),
+    "volatile-lrm": Policy(True, Order.USE),
 }
+"""The LRM policies choose as the LRU ones do. They differ in what counts as a use (`DataConfig.uses_are_changes`)."""
 
 _Candidate = tuple[int, int, int, bytes]
 """How well it is suited (two numbers, higher is better), database id, key."""

@@ -27,7 +27,7 @@ def test_all_parameters_are_shown_with_the_same_defaults(theirs, new_server):
 def test_all_choices_are_known(theirs):
     for name in theirs.config_get("*"):
         parameter = PARAMETERS[ALIASES.get(name, name)]
-        if parameter.choices and parameter.access == "mutable" and name != "maxmemory-policy":
+        if parameter.choices and parameter.access == "mutable":
             with pytest.raises(redis.ResponseError) as refusal:
                 theirs.config_set(name, "?")
             assert set(str(refusal.value).rpartition("following: ")[2].split(", ")) == set(parameter.choices), name

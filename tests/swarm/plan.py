@@ -253,6 +253,11 @@ def impossible(plan):
             "Its checker needs all of its keys.",
             "crowd queues subscribers leases census",
         ),
+        (
+            str(plan["maxmemory-policy"]).endswith("-lrm") and "old-release" in plan,
+            "The last release lacks this policy.",
+            "maxmemory-policy",
+        ),
         (not plan.has("shards", "workers", "add-shard"), "It needs several shards.", "busy-key late-writes"),
         ("log_keep_bytes" not in plan, "A log may grow until it has the bytes that are kept.", "repeats"),
         (plan.has("listeners", "standby"), "Its storms follow the last check of listeners and standbys.", "repeats"),

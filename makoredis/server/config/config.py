@@ -124,7 +124,9 @@ class Config:
         data.unpacked_keys = table.integer("unpacked-keys")
         data.maxmemory_bytes = self.maxmemory_bytes
         data.counts_uses = table["maxmemory-policy"].endswith("-lfu")
-        data.shares_integers = not self.maxmemory_bytes or not table["maxmemory-policy"].endswith(("-lru", "-lfu"))
+        data.uses_are_changes = table["maxmemory-policy"].endswith("-lrm")
+        is_by_use = table["maxmemory-policy"].endswith(("-lru", "-lfu", "-lrm"))
+        data.shares_integers = not self.maxmemory_bytes or not is_by_use
         wanted = parse_notify(table["notify-keyspace-events"])
         self.notify_events = wanted if wanted & (events.KEYSPACE | events.KEYEVENT | events.SUBKEY_CHANNELS) else 0
         data.notify_events = self.notify_events | self._notify_elsewhere

@@ -9,7 +9,7 @@ from random import Random
 
 from makoredis.base.clock import HybridClock
 from makoredis.base.marks import rare_branch
-from makoredis.data.access import Access
+from makoredis.data.access import Access, note_change
 from makoredis.data.effects import Effect, Undo
 from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord
@@ -215,6 +215,9 @@ class ShardState:
         """Executes a transaction, unless that was done (`undo` given), and has it logged."""
         assert item.record.ts > self.closed_ts, "no transaction follows at or below a closed timestamp"
         self.pending.execute(item, undo)
+        if undo is None and self.space.config.uses_are_changes:
+            for effect in item.record.effects:
+                note_change(self.space, effect, self.wall_us // 1000)
         self.proposals.add(item)
         self.history.note(item.record)
         self.executed_ts = item.record.ts

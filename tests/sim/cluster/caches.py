@@ -62,7 +62,7 @@ class Cache:
         for key in (f"new{rng.getrandbits(40)}" for _ in range(KEYS_PER_ROUND)):
             lines += [rng.choice(WRITES).replace("VALUE", VALUE).replace("KEY", key), f"EXPIRE {key} 9999"]
         self._ask(rng.choice(self.world.up()), *lines)
-        self._for_kept("GET KEY")
+        self._for_kept("INCR KEY" if self.policy.endswith("lrm") else "GET KEY")
         self.world.run(300)
         process = rng.choice(self.world.up())
         counts = re.findall(r"mem_account_(?:keys|values):(\d+)", self._ask(process, "INFO memory")[0])

@@ -7,7 +7,7 @@ from makoredis.server.config.newer_values import check_stated_levels
 from makoredis.server.config.parameters import ParameterTable
 from tests.sim.cluster.world import World
 
-NEWER = [("notify-keyspace-events", "oK"), ("notify-keyspace-events", "hS")]
+NEWER = [("notify-keyspace-events", "oK"), ("notify-keyspace-events", "hS"), ("maxmemory-policy", "allkeys-lrm")]
 
 
 @pytest.mark.parametrize(("name", "value"), NEWER)
