@@ -7,6 +7,7 @@ import urllib.request
 from contextlib import ExitStack, suppress
 
 import pytest
+import redis
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.cluster.processes import ServerProcess
@@ -73,6 +74,12 @@ def test_metrics(watched: Watched) -> None:
     assert samples["makoredis_transactions_executed_total",] == 2
     assert samples["makoredis_shard_leader", "0"] == 1
     assert {name for name, *_ in samples} >= DASHBOARD
+
+
+def test_a_label_may_have_any_character(watched: Watched) -> None:
+    with pytest.raises(redis.ResponseError):
+        watched.server.client().eval("return {err=ARGV[1]}", 0, 'A"\\%s} failed')
+    assert watched.samples()["redis_errors_total", 'A"\\%s}'] == 1
 
 
 def test_health_and_the_page(watched: Watched) -> None:

@@ -1,7 +1,6 @@
 """A node's HTTP port: metrics, health checks, the console and the HTTP API (docs/http.md).
 
-* `listener` accepts connections in a thread of its own, and `protocol` reads and writes them.
-* `bridge` is the only way from that thread to the node.
+* `listener` accepts connections, which `tasks` runs on the node's loop, and `protocol` reads and writes them.
 * `pages` has the read-only routes; `metrics` is one of them, and `readiness` decides another.
 * `api` turns requests into Redis commands of a `session`, after `guard` has checked where they come from.
 * The console: on every node the `recorder` keeps samples and `events`, which it reads with `probe`. A `survey` gathers

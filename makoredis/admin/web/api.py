@@ -9,7 +9,6 @@ from typing import Annotated, Any
 from urllib.parse import quote_from_bytes, unquote, unquote_to_bytes, urlencode
 
 import msgspec
-import trio
 from xxhash import xxh3_64_hexdigest, xxh3_128_hexdigest
 
 from makoredis.admin.common.client import Status
@@ -17,12 +16,13 @@ from makoredis.admin.common.cluster import RETRY_SECONDS, TRANSIENT
 from makoredis.admin.common.wire import plain
 from makoredis.admin.ctl.makoctl import members, voters
 from makoredis.admin.web import guard
-from makoredis.admin.web.bridge import Bridge
 from makoredis.admin.web.protocol import Connection, HttpError, Request, Response, etag_header, json_response
-from makoredis.admin.web.session import REPLY_BYTES_MAX, CommandError, Session, open_session
+from makoredis.admin.web.session import REPLY_BYTES_MAX, CommandError, Session, Sessions
+from makoredis.admin.web.tasks import Slots, Task, TimeLimit
 from makoredis.base.addresses import read_address
 from makoredis.base.ids import NODE_ID_MAX
 from makoredis.base.record import record
+from makoredis.base.uptime import uptime_seconds
 from makoredis.commands.guards import NO_ROOM
 from makoredis.server.server import Server
 
@@ -40,6 +40,7 @@ REQUEST_SECONDS = 60.0
 CHANGE_SECONDS = 20.0
 """A change of the cluster is retried, and then awaited, for this long each."""
 _NOT_RUN = object()
+_API_PATH = re.compile(r"/+(kv|shards|nodes)(/|$)")
 
 
 @record
@@ -65,16 +66,15 @@ class NewNode(msgspec.Struct, forbid_unknown_fields=True):
 
 def is_api_path(path: str) -> bool:
     """Returns whether a path is meant for the API, even with a stray slash or an escape in its first part."""
-    return re.match(r"/+(kv|shards|nodes)(/|$)", unquote(path)) is not None
+    return _API_PATH.match(unquote(path)) is not None
 
 
 class Api:
     """Checks and routes requests."""
 
-    def __init__(self, server: Server, bridge: Bridge) -> None:
+    def __init__(self, server: Server) -> None:
         self._server = server
-        self._bridge = bridge
-        self._adding_shard = trio.Lock()
+        self._adding_shard = Slots(1)
         self._routes: dict[str, dict[str, Handler]] = {
             "/kv": {"GET": _scan, "HEAD": _scan},
             "/kv/": {"GET": _get, "HEAD": _get, "PUT": _put, "DELETE": _delete},
@@ -83,7 +83,7 @@ class Api:
             "/nodes/": {"DELETE": _remove_node},
         }
 
-    async def respond(self, connection: Connection, request: Request) -> Response:
+    async def respond(self, connection: Connection, sessions: Sessions, request: Request) -> Response:
         """Raises: HttpError."""
         self._check(connection, request)
         collection, slash, name = request.path[1:].partition("/")
@@ -94,31 +94,37 @@ class Api:
         if request.method not in handlers:
             raise HttpError(405, f"{request.method} is not allowed here", [("Allow", ", ".join(handlers))])
         value_bytes_max = min(VALUE_BYTES_MAX, self._server.config.request_limits.bulk_bytes_max)
-        with trio.move_on_after(REQUEST_SECONDS):
-            async with open_session(self._server, self._bridge, connection, request) as session:
+        try:
+            with TimeLimit(connection.task, REQUEST_SECONDS):
+                session = await sessions.begin(self._server, request)
                 body = await connection.read_body(value_bytes_max if request.method == "PUT" else JSON_BYTES_MAX)
                 if collection != "kv":
                     request.check_conditions("")
                 return await handlers[request.method](Call(session, request, name, body))
+        finally:
+            sessions.end()
         raise CommandError("UNKNOWN the request timed out; it may or may not have taken effect")
 
     def _check(self, connection: Connection, request: Request) -> None:
-        """Reads only single attributes of the server, which is safe from this thread."""
+        """Raises: HttpError."""
         server, settings = self._server, self._server.node.settings
         guard.check_tls(server.config.places, has_tls=connection.has_tls)
         guard.check_site(request)
         if server.acl.is_open():
-            guard.check_host(request, [*server.config.places.hosts, settings.announced.host])
+            guard.check_host(request, (*server.config.places.hosts, settings.announced.host))
 
     async def _add_shard(self, call: Call) -> Response:
         """As `makoctl add-shard`."""
         call.request.query()
         if call.body.strip() not in (b"", b"{}"):
             raise HttpError(400, "POST /shards takes no body")
-        async with self._adding_shard:  # two requests must not choose the same number
+        try:
+            await self._adding_shard.acquire(call.session.task)  # two requests must not choose the same number
             status = await _mako(call.session, "STATUS")
             shard = status["shard_set"]["next"] if status["shard_set"] else len(status["shards"]) + 1
             await _mako(call.session, "ADDSHARD", str(shard))
+        finally:
+            self._adding_shard.release(call.session.task)
 
         def is_added(status: Status) -> bool:
             known = status["shard_set"]
@@ -269,7 +275,7 @@ async def _scan(call: Call) -> Response:
         raise HttpError(422, f"the first value is too long; read it on the Redis port, and go on at {beyond}")
     stop = keys[count] if count < len(keys) else None
     rows = deque(await read(stop or end, b"WITHVALUES"))
-    body = _encode_items(rows, limit)
+    body = await _encode_items(call.session.task, rows, limit)
     body += b',"next":%b}\n' % msgspec.json.encode(path(rows[0][0] if rows else stop))
     return Response(200, "application/json", body)
 
@@ -284,7 +290,7 @@ async def _fitting(session: Session, keys: list[bytes]) -> int:
     return len(keys)
 
 
-def _encode_items(rows: deque[list[Any]], limit: int) -> bytearray:
+async def _encode_items(task: Task, rows: deque[list[Any]], limit: int) -> bytearray:
     """The beginning of a page. It takes its rows off the queue, and ends early if escapes make it too long."""
     body = bytearray(b'{"items":[')
     for count in range(min(limit, len(rows))):
@@ -294,6 +300,7 @@ def _encode_items(rows: deque[list[Any]], limit: int) -> bytearray:
         body += b"," if count else b""
         body += item
         rows.popleft()
+        await task.share()
     body += b"]"
     return body
 
@@ -344,20 +351,20 @@ async def _remove_node(call: Call) -> Response:
 
 async def _mako(session: Session, *words: str) -> Any:
     """Runs a MAKO command, again while the cluster cannot take it yet. All of them are idempotent."""
-    deadline = trio.current_time() + CHANGE_SECONDS
+    deadline = uptime_seconds() + CHANGE_SECONDS
     while True:
         try:
             return plain(await session.call(b"MAKO", *(word.encode() for word in words)))
         except CommandError as error:
-            if error.code not in TRANSIENT or trio.current_time() > deadline:
+            if error.code not in TRANSIENT or uptime_seconds() > deadline:
                 raise
-        await trio.sleep(RETRY_SECONDS)
+        await session.task.sleep(RETRY_SECONDS)
 
 
 async def _wait(session: Session, condition: Callable[[Status], bool]) -> bool:
     """Waits for an accepted change. False: it is not known to be complete, and goes on without this request."""
-    with trio.move_on_after(CHANGE_SECONDS), suppress(CommandError):
+    with TimeLimit(session.task, CHANGE_SECONDS), suppress(CommandError):
         while not (status := await _mako(session, "STATUS"))["is_committed"] or not condition(status):
-            await trio.sleep(RETRY_SECONDS)
+            await session.task.sleep(RETRY_SECONDS)
         return True
     return False

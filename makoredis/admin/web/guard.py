@@ -4,7 +4,7 @@ A web page can make its visitor's browser send HTTP to any address, with the bro
 credentials. And the HTTP port takes clear text for health checks even where the Redis port requires TLS.
 """
 
-from collections.abc import Collection
+from functools import lru_cache
 from ipaddress import ip_address
 from urllib.parse import urlsplit
 
@@ -20,18 +20,25 @@ def check_site(request: Request) -> None:
         raise HttpError(403, "cross-site requests are refused")
 
 
-def check_host(request: Request, own_names: Collection[str]) -> None:
+def check_host(request: Request, own_names: tuple[str, ...]) -> None:
     """For a node without a password. DNS rebinding gives a foreign page this node's address, but not its name.
 
     Raises: HttpError unless the Host header is an IP address, `localhost` or one of the node's names.
     """
+    if not _is_own(request.headers.get("host", "localhost"), own_names):
+        advice = "use an IP address, or set announce_host or a password"
+        raise HttpError(403, f"this node has no password and does not know the host name; {advice}")
+
+
+@lru_cache(maxsize=8)
+def _is_own(host: str, own_names: tuple[str, ...]) -> bool:
     try:
-        name = urlsplit(f"//{request.headers.get('host', 'localhost')}").hostname or ""
+        name = urlsplit(f"//{host}").hostname or ""
         if not name or name not in ("localhost", *map(str.lower, own_names)):
             ip_address(name)
     except ValueError:
-        advice = "use an IP address, or set announce_host or a password"
-        raise HttpError(403, f"this node has no password and does not know the host name; {advice}") from None
+        return False
+    return True
 
 
 def check_tls(places: Places, *, has_tls: bool) -> None:

@@ -1,27 +1,26 @@
 """Accepts HTTP connections, with and without TLS, and hands their requests to the pages or the API.
 
-It runs in a thread of its own. The reactor yields to other trio tasks only every 50 to 100 ms, which a request would
-pay at each of its steps; and while the node loads its data there is no loop at all.
+Each connection is a task on the node's loop. While the node loads its data there is no such loop, so a thread runs the
+tasks until `attach`.
 """
 
+import select
 import socket
-import traceback
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from threading import Thread
 
-import h11
-import trio
-
 from makoredis.admin.web.api import Api, is_api_path
-from makoredis.admin.web.bridge import Bridge
 from makoredis.admin.web.pages import Pages
-from makoredis.admin.web.protocol import Connection, HttpError, Request, Response, text_response
+from makoredis.admin.web.protocol import Connection, HttpError, Malformed, Request, Response, text_response
 from makoredis.admin.web.recorder import Recorder
-from makoredis.admin.web.session import CommandError
-from makoredis.base import console
+from makoredis.admin.web.session import CommandError, Sessions
+from makoredis.admin.web.tasks import Channel, Slots, Task, Tasks
 from makoredis.base.addresses import address_text
-from makoredis.base.loop_clock import UptimeClock
+from makoredis.base.tls import READABLE, Handshakes
+from makoredis.base.uptime import uptime_seconds
+from makoredis.cluster.jobs import Jobs, Steps
 from makoredis.server.config.config import Config
 from makoredis.server.net.listeners import open_listeners
 from makoredis.server.server import Server
@@ -32,12 +31,67 @@ running: idle connections must not lock a health check out."""
 API_REQUESTS_MAX = 32
 """Running at a time; others wait. Each may hold a value in memory."""
 BACKLOG = 512
+ACCEPTS_PER_TURN = 16
 IDLE_SECONDS = 5.0
 """For the head of a request, and for a page."""
 API_SECONDS = 180.0
 """For an API request to wait, to run and to send its response."""
+WRITE_BYTES = 256 * 1024
+"""The kernel takes this much unsent output of a connection, which bounds the time of one `send`."""
+TICK_SECONDS = 0.1
 
 _TLS_HANDSHAKE = b"\x16"
+
+
+class _LoadingLoop:
+    """A poller with a thread of its own."""
+
+    def __init__(self) -> None:
+        self._epoll = select.epoll()
+        self._watched: dict[int, Callable[[int], None]] = {}
+        self.deferred: list[Callable[[], None]] = []
+        self._stop_reader, self._stop_writer = socket.socketpair()
+        self._epoll.register(self._stop_reader, READABLE)
+        self._thread: Thread
+
+    def watch(self, fd: int, events: int, on_event: Callable[[int], None]) -> None:
+        (self._epoll.modify if fd in self._watched else self._epoll.register)(fd, events)
+        self._watched[fd] = on_event
+
+    def unwatch(self, fd: int) -> None:
+        if self._watched.pop(fd, None) is not None:
+            self._epoll.unregister(fd)
+
+    def start(self, tick: Callable[[], None]) -> None:
+        self._thread = Thread(target=self._run, args=(tick,), name="http", daemon=True)
+        self._thread.start()
+
+    def stop(self) -> None:
+        """Ends the thread. The descriptors are not watched any more."""
+        self._stop_writer.shutdown(socket.SHUT_WR)  # closing does nothing while a forked process has a copy
+        self._thread.join()
+        self._watched.clear()
+        for each in (self._epoll, self._stop_reader, self._stop_writer):
+            each.close()
+
+    def _run(self, tick: Callable[[], None]) -> None:
+        while True:
+            for fd, event in self._epoll.poll(0 if self.deferred else TICK_SECONDS):
+                if fd == self._stop_reader.fileno():
+                    return
+                if fd in self._watched:
+                    self._watched[fd](event)
+            for _ in range(len(self.deferred)):
+                self.deferred.pop(0)()
+            tick()
+
+
+def _start_job(jobs: Jobs, function: Callable[[], None]) -> None:
+    def steps() -> Steps:
+        function()
+        yield None
+
+    jobs.start("http", steps())
 
 
 class Web:
@@ -53,109 +107,137 @@ class Web:
         self._has_api = config.table["http-api"] == "yes"
         self._listeners = open_listeners(config.table["bind"].split(), config.table.integer("http-port"), BACKLOG)
         self.address = address_text(*self._listeners[0].getsockname()[:2])
-        self._bridge: Bridge | None = None
         self._pages: Pages | None = None
         self._api: Api | None = None
-        self._open: list[trio.CancelScope] = []
+        self._open: dict[Task, None] = {}
         """One for each connection, by the time of its last request."""
-        self._running: set[trio.CancelScope] = set()
-        """Those of them with an API request running."""
-        self._api_slots = trio.Semaphore(API_REQUESTS_MAX)
-        self._stop_reader, self._stop_writer = socket.socketpair()
-        self._thread = Thread(target=lambda: trio.run(self._run, clock=UptimeClock()), name="http", daemon=True)
-        self._thread.start()
+        self._api_slots = Slots(API_REQUESTS_MAX)
+        self._handshakes = Handshakes(uptime_seconds)
+        self._loading = _LoadingLoop()
+        self._tasks = Tasks(self._loading, self._loading.deferred.append)
+        for listener in self._listeners:
+            listener.setblocking(False)
+            listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # connections inherit both
+            listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, WRITE_BYTES)
+        self._listen()
+        self._loading.start(self._tasks.tick)
 
     def attach(self, server: Server, recorder: Recorder) -> None:
         """The node has loaded its data, and its loop is about to run."""
-        self._bridge = Bridge(server.reactor)
-        self._api = Api(server, self._bridge)
-        self._pages = Pages(server, self._bridge, recorder)
+        self._loading.stop()
+        self._tasks.move(server.reactor, partial(_start_job, server.node.jobs))
+        for function in self._loading.deferred:
+            self._tasks.defer(function)
+        self._api, self._pages = Api(server), Pages(server, recorder)
+        self._listen()
+        server.polls.add(self._tick)
 
     def close(self) -> None:
-        """Ends all connections and the thread."""
-        self._stop_writer.shutdown(socket.SHUT_WR)  # closing does nothing while a forked process has a copy
-        self._thread.join()
-        self._stop_writer.close()
-        self._stop_reader.close()
-        if self._bridge is not None:
-            self._bridge.close()
+        """Sends the responses that the node's last turn has made ready, and ends all connections."""
+        if self._pages is None:
+            self._loading.stop()
+        self._api = None
+        for task in list(self._api_slots.holders):
+            task.resume()
+        for task in list(self._tasks.live):
+            task.cancel()
+        for listener in self._listeners:
+            self._tasks.poller.unwatch(listener.fileno())
+            listener.close()
 
     def descriptors(self) -> list[int]:
-        """The listeners and the pair that stops the thread."""
-        return [each.fileno() for each in (*self._listeners, self._stop_reader, self._stop_writer)]
+        """The listeners, the connections and their ends of the sessions."""
+        return [*(each.fileno() for each in self._listeners), *(each.fd for each in self._tasks.channels)]
 
-    async def _run(self) -> None:
-        listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(each)) for each in self._listeners]
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(trio.serve_listeners, self._handle, listeners)
-            await trio.lowlevel.wait_readable(self._stop_reader)
-            nursery.cancel_scope.cancel()
+    def _listen(self) -> None:
+        for listener in self._listeners:
+            self._tasks.poller.watch(listener.fileno(), READABLE, partial(self._accept, listener))
 
-    async def _handle(self, stream: trio.SocketStream) -> None:
-        if len(self._open) >= CONNECTIONS_MAX:
-            oldest = next(scope for scope in self._open if scope not in self._running)
-            self._open.remove(oldest)
-            oldest.cancel()
-        scope = trio.move_on_after(IDLE_SECONDS)
-        self._open.append(scope)
+    def _tick(self) -> bool:
+        self._tasks.tick()
+        return False
+
+    def _accept(self, listener: socket.socket, event: int) -> None:
+        for _ in range(ACCEPTS_PER_TURN):
+            try:
+                sock, _ = listener.accept()
+            except BlockingIOError:
+                return
+            except OSError:  # without a free descriptor the listener stays readable
+                self._tasks.poller.unwatch(listener.fileno())
+                Task(self._tasks, self._listen_later).resume()
+                return
+            if len(self._open) >= CONNECTIONS_MAX:
+                next(task for task in self._open if task not in self._api_slots.holders).cancel()
+            Task(self._tasks, partial(self._handle, sock)).resume()
+
+    async def _listen_later(self, task: Task) -> None:
+        await task.sleep(TICK_SECONDS)
+        self._listen()
+
+    async def _handle(self, sock: socket.socket, task: Task) -> None:
+        task.allow(IDLE_SECONDS)
+        channel = Channel(task, sock)
+        connection = Connection(task, channel)
+        sessions = Sessions(connection)
+        self._open[task] = None
         try:
-            with scope:
-                await self._serve(await self._connect(stream), scope)
-        except (trio.BrokenResourceError, ConnectionError):
-            pass  # the client has hung up, or its TLS handshake has failed
-        except Exception:  # noqa: BLE001 - a fault in one connection must not end the others
-            console.log("error", f"internal error on the HTTP port:\n{traceback.format_exc()}")
+            with suppress(OSError):  # the client has hung up, or its TLS handshake has failed
+                await self._greet(task, channel)
+                await self._serve(connection, sessions)
         finally:
-            with suppress(ValueError):
-                self._open.remove(scope)
+            del self._open[task]
+            sessions.close()
+            connection.close()
 
-    async def _connect(self, stream: trio.SocketStream) -> Connection:
+    async def _greet(self, task: Task, channel: Channel) -> None:
         """The first byte tells TLS from clear text. Certificates and settings are those of `tls-port`."""
-        contexts = self._config.tls.contexts
-        if contexts is not None and await stream.socket.recv(1, socket.MSG_PEEK) == _TLS_HANDSHAKE:
-            secured = trio.SSLStream(stream, contexts.of_client, server_side=True, https_compatible=True)
-            return Connection(secured, stream.socket)
-        return Connection(stream, stream.socket)
+        if self._config.tls.contexts is None:
+            return
+        if await channel.receive(1, socket.MSG_PEEK) == _TLS_HANDSHAKE:
+            channel.watch(0)  # a socket that cannot be wrapped is closed
+            channel.sock = secured = self._config.tls.of_client(channel.sock)
+            while (wanted := self._handshakes.shake(secured)) != 0:
+                await (task.pause() if wanted is None else channel.wait(wanted))
 
-    async def _serve(self, connection: Connection, scope: trio.CancelScope) -> None:
-        """A connection stays open only after an API request."""
+    async def _serve(self, connection: Connection, sessions: Sessions) -> None:
+        task = connection.task
         try:
             while (request := await connection.read_request()) is not None:
-                if not (self._has_api and is_api_path(request.path)):
-                    await connection.respond(await self._page(request), may_stay_open=False)
+                self._open[task] = self._open.pop(task)
+                if self._has_api and is_api_path(request.path):
+                    stays_open = await self._serve_api(connection, sessions, request)
+                else:
+                    task.allow(IDLE_SECONDS)
+                    stays_open = await connection.respond(await self._page(task, request))
+                if not stays_open:
                     break
-                if not await self._serve_api(connection, request, scope):
-                    break
-        except h11.RemoteProtocolError as error:
+        except Malformed as error:
             if not self._has_api:
                 return
-            response = HttpError(error.error_status_hint, f"malformed request: {error}").response
-            await connection.respond(response, may_stay_open=False)
+            await connection.respond(HttpError(error.status, f"malformed request: {error}").response)
         await connection.finish()
 
-    async def _page(self, request: Request) -> Response:
+    async def _page(self, task: Task, request: Request) -> Response:
         if self._pages is not None:
-            return await self._pages.respond(request)
+            return await self._pages.respond(task, request)
         if request.path == "/live":
             return text_response(200, "live")
         return text_response(503, f"loading: {self._progress()}")
 
-    async def _serve_api(self, connection: Connection, request: Request, scope: trio.CancelScope) -> bool:
+    async def _serve_api(self, connection: Connection, sessions: Sessions, request: Request) -> bool:
         """Returns whether another request may follow."""
-        if scope in self._open:
-            self._open.remove(scope)
-            self._open.append(scope)
-        scope.relative_deadline = API_SECONDS
+        task = connection.task
+        task.allow(API_SECONDS)
         try:
+            await self._api_slots.acquire(task)
             if self._api is None:
                 raise CommandError(f"LOADING {self._progress()}")
-            async with self._api_slots:
-                self._running.add(scope)
-                return await connection.respond(await self._api.respond(connection, request), may_stay_open=True)
+            return await connection.respond(await self._api.respond(connection, sessions, request))
         except HttpError as error:
             response = error.response
         finally:
-            self._running.discard(scope)
-            scope.relative_deadline = IDLE_SECONDS
+            self._api_slots.release(task)
+            task.allow(IDLE_SECONDS)
         # Without a slot: a client that cannot log in, and does not read this, must not hold one.
-        return await connection.respond(response, may_stay_open=True)
+        return await connection.respond(response)

@@ -1,6 +1,6 @@
 """The read-only routes. They need no authentication, and show no keys or values.
 
-    /metrics   what prometheus_client makes of `metrics.py`
+    /metrics   `metrics.py`, in Prometheus's text format
     /live      200: the node's loop turns
     /ready     200: this node has its votes, and serves some shard; 503 and why not
     /health    the verdict on the cluster as JSON; 200 only if it is healthy
@@ -14,15 +14,12 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from importlib.resources import files
 
-from prometheus_client import CollectorRegistry
-from prometheus_client.exposition import choose_encoder
-
 from makoredis.admin.common.wire import plain
-from makoredis.admin.web.bridge import Bridge
-from makoredis.admin.web.metrics import HealthMetrics, NodeMetrics
+from makoredis.admin.web.metrics import CONTENT_TYPE, metrics_text
 from makoredis.admin.web.protocol import Request, Response, json_response, text_response
 from makoredis.admin.web.recorder import Recorder
 from makoredis.admin.web.survey import ClusterView
+from makoredis.admin.web.tasks import Task
 from makoredis.server.commands.mako import local_status
 from makoredis.server.info.cluster import unserved_groups
 from makoredis.server.info.sections import section
@@ -43,56 +40,51 @@ CONSOLE_FILES = {
 """By path, the files of `static/`."""
 _CONTENT_TYPES = {"html": "text/html", "js": "text/javascript", "css": "text/css", "svg": "image/svg+xml"}
 
-Page = Callable[[Request], Awaitable[Response]]
+Page = Callable[[Task, Request], Awaitable[Response]]
 
 
 class Pages:
     """The routes, by path."""
 
-    def __init__(self, server: Server, bridge: Bridge, recorder: Recorder) -> None:
+    def __init__(self, server: Server, recorder: Recorder) -> None:
         self._server = server
-        self._bridge = bridge
-        self._view = ClusterView(recorder.survey, bridge)
+        self._view = ClusterView(recorder.survey, server.node.now)
         self._readiness = recorder.readiness
         self._by_path: dict[str, Page] = {
             **{path: partial(_file, name) for path, name in CONSOLE_FILES.items()},
             "/console/state": self._console_state,
             "/metrics": self._metrics,
-            "/live": self._on_loop(lambda request: text_response(200, "live")),
-            "/ready": self._on_loop(self._ready),
+            "/live": _live,
+            "/ready": self._ready,
             "/health": self._health,
-            "/status": self._on_loop(self._status),
+            "/status": self._status,
         }
 
-    async def respond(self, request: Request) -> Response:
+    async def respond(self, task: Task, request: Request) -> Response:
         page = self._by_path.get(request.path)
         if page is None:
             valid = " ".join(path for path in self._by_path if not path.startswith("/console/"))
             return text_response(404, f"not found; valid paths: {valid}")
         if request.method not in ("GET", "HEAD"):
             return text_response(405, "only GET and HEAD are allowed", [("Allow", "GET, HEAD")])
-        return await page(request)
+        return await page(task, request)
 
-    def _on_loop(self, respond: Callable[[Request], Response]) -> Page:
-        """A page that reads the node's state."""
-        return lambda request: self._bridge.call(lambda: respond(request))
+    async def _metrics(self, task: Task, request: Request) -> Response:
+        parts = []
+        for part in metrics_text(self._server, await self._view.health(task)):
+            parts.append(part)
+            await task.share()
+        return Response(200, CONTENT_TYPE, "".join(parts).encode(errors="replace"))
 
-    async def _metrics(self, request: Request) -> Response:
-        registry = CollectorRegistry(auto_describe=False)
-        registry.register(NodeMetrics(self._server))
-        registry.register(HealthMetrics(await self._view.health()))
-        encode, content_type = choose_encoder(request.headers.get("accept", ""))
-        return Response(200, content_type, await self._bridge.call(partial(encode, registry)))
-
-    def _ready(self, request: Request) -> Response:
+    async def _ready(self, task: Task, request: Request) -> Response:
         obstacle = self._readiness.obstacle()
         return text_response(503, obstacle) if obstacle else text_response(200, "ready")
 
-    async def _health(self, request: Request) -> Response:
-        health = await self._view.health()
+    async def _health(self, task: Task, request: Request) -> Response:
+        health = await self._view.health(task)
         return json_response(200 if health["verdict"] == "healthy" else 503, health)
 
-    def _status(self, request: Request) -> Response:
+    async def _status(self, task: Task, request: Request) -> Response:
         node = self._server.node
         peers = {} if node.transport is None else {int(peer): node.is_connected(peer) for peer in node.transport.links}
         shown = {
@@ -103,14 +95,18 @@ class Pages:
         }
         return Response(200, "application/json", json.dumps(shown).encode())
 
-    async def _console_state(self, request: Request) -> Response:
+    async def _console_state(self, task: Task, request: Request) -> Response:
         query = re.fullmatch(r"(?:since=([0-9]{1,12}))?", request.target.partition("?")[2])
         if query is None:
             return text_response(400, "the only parameter is since=UNIX_SECONDS")
-        copies = await self._bridge.call(lambda: self._server.archives.info() | self._server.standby.info())
-        return json_response(200, {**await self._view.cluster(int(query[1] or 0)), **copies})
+        copies = self._server.archives.info() | self._server.standby.info()
+        return json_response(200, {**await self._view.cluster(task, int(query[1] or 0)), **copies})
 
 
-async def _file(name: str, request: Request) -> Response:
+async def _live(task: Task, request: Request) -> Response:
+    return text_response(200, "live")
+
+
+async def _file(name: str, task: Task, request: Request) -> Response:
     content = files(__package__).joinpath(f"static/{name}").read_bytes()
     return Response(200, f"{_CONTENT_TYPES[name.rpartition('.')[2]]}; charset=utf-8", content, policy=CONSOLE_POLICY)

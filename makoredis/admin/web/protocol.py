@@ -1,30 +1,34 @@
-"""HTTP/1.1 on a stream: requests, responses and their size limits. h11 does the parsing."""
+"""HTTP/1.1 on a socket: requests, responses and their size limits. httptools does the parsing."""
 
 import re
+import socket
+import time
+from collections import deque
 from collections.abc import Sequence
 from email.utils import formatdate
+from functools import lru_cache
 from http import HTTPStatus
 from urllib.parse import unquote_to_bytes
 
-import h11
 import msgspec
-import trio
+from httptools import HttpParserError, HttpParserUpgrade, HttpRequestParser
 
+from makoredis.admin.web.tasks import Channel, Task
 from makoredis.base.record import record
-from makoredis.base.tls import common_name
+from makoredis.base.tls import RECORD_BYTES_MAX, TlsSocket, common_name
 
 HEAD_BYTES_MAX = 32 * 1024
 """Of the request line and all headers."""
-HEAD_READ_BYTES = 4096
-BODY_READ_BYTES = BODY_WRITE_BYTES = 256 * 1024
+HEAD_READ_BYTES = RECORD_BYTES_MAX
+BODY_READ_BYTES = JOINED_BYTES_MAX = 64 * 1024
 
 Headers = Sequence[tuple[str, str]]
 
 _COMMON_HEADERS = (
-    ("Cache-Control", "no-store"),
-    ("X-Content-Type-Options", "nosniff"),
-    ("Cross-Origin-Resource-Policy", "same-origin"),
+    "Cache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\nCross-Origin-Resource-Policy: same-origin\r\n"
 )
+_STATUS_LINES = {status.value: f"HTTP/1.1 {status.value} {status.phrase}\r\n" for status in HTTPStatus}
+_FRAMING = ("content-length", "transfer-encoding")
 _INERT = "default-src 'none'; frame-ancestors 'none'; sandbox"
 _ABSOLUTE_TARGET = re.compile(r"https?://([^/?]*)/?(.*)", re.IGNORECASE)
 _ENTITY_TAG = re.compile(r'(W/)?"([\x21\x23-\x7e\x80-\xff]*)"')
@@ -48,6 +52,8 @@ class Request:
     def query(self, *known: str) -> dict[str, bytes]:
         """The decoded query parameters. Raises: HttpError for one that is unknown or repeated."""
         found: dict[str, bytes] = {}
+        if "?" not in self.target:
+            return found
         for pair in filter(None, self.target.partition("?")[2].split("&")):
             name, _, value = pair.partition("=")
             if name not in known:
@@ -120,95 +126,213 @@ class HttpError(Exception):
         self.response = json_response(status, {"error": text}, headers)
 
 
-class Connection:
-    """One client's requests, one at a time. Methods raise h11.RemoteProtocolError and trio.BrokenResourceError."""
+class Malformed(Exception):
+    """The input is no valid request, so nothing behind it can be read."""
 
-    def __init__(self, stream: trio.abc.Stream, sock: trio.socket.SocketType) -> None:
-        self.socket = sock
-        self.has_tls = isinstance(stream, trio.SSLStream)
-        self._stream = stream
-        self._parser = h11.Connection(h11.SERVER, HEAD_BYTES_MAX)
-        self._request: Request | None = None
+    def __init__(self, text: str, status: int = 400) -> None:
+        super().__init__(text)
+        self.status = status
+
+
+class _Message:
+    """A request whose head has arrived, with as much of its body as has."""
+
+    def __init__(self, request: Request, is_current: bool, keeps_alive: bool) -> None:
+        self.request = request
+        self.is_current = is_current
+        """Whether it is of HTTP/1.1."""
+        self.keeps_alive = keeps_alive and is_current
+        self.body = bytearray()
+        self.is_complete = False
+
+
+class _Input:
+    """Turns a connection's bytes into messages. httptools calls the methods that begin with `on_`."""
+
+    def __init__(self) -> None:
+        self.messages: deque[_Message] = deque()
+        self.error: Malformed | None = None
+        """It follows the last of the messages."""
+        self._parser = HttpRequestParser(self)
+        self._last: _Message
+        self._target = b""
+        self._fields: list[tuple[bytes, bytes]] = []
+        self._is_in_body = False
+        self._idle_bytes = 0
+        """How many bytes were fed since a head or a part of a body was complete."""
+
+    def feed(self, data: bytes) -> None:
+        """Takes the next bytes; none at the end of the input."""
+        self._idle_bytes += len(data)
+        if not data and (self._target or self._is_in_body):
+            self.error = Malformed("the connection was closed within a request")
+        while data:
+            try:
+                self._parser.feed_data(data)
+                break
+            except HttpParserUpgrade as upgrade:
+                data = self._decline_upgrade() + data[upgrade.args[0] :]
+            except HttpParserError as error:
+                self.error = self.error or Malformed(str(error))
+                return
+        if self._idle_bytes > HEAD_BYTES_MAX:
+            self.error = Malformed("the headers are too long", 431)
+
+    def _decline_upgrade(self) -> bytes:
+        """httptools skips the body of a request that offers another protocol. Returns a head that frames the body."""
+        headers, self._parser = self._last.request.headers, HttpRequestParser(self)
+        self._last.is_complete, self._is_in_body = False, True
+        framing = "".join(f"{name}: {headers[name]}\r\n" for name in _FRAMING if name in headers)
+        return f"PUT / HTTP/1.1\r\n{framing}\r\n".encode("latin-1")
+
+    def on_url(self, part: bytes) -> None:
+        self._target += part
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        if not self._is_in_body:  # trailers are ignored
+            self._fields.append((name, value))
+
+    def on_headers_complete(self) -> None:
+        target, fields, self._target, self._fields, self._idle_bytes = self._target, self._fields, b"", [], 0
+        if self._is_in_body:
+            return
+        parser = self._parser
+        is_current = parser.get_http_version() == "1.1"
+        try:
+            request = _request(parser.get_method(), target, fields, needs_host=is_current)
+        except Malformed as error:
+            self.error = error
+            raise
+        self._last, self._is_in_body = _Message(request, is_current, parser.should_keep_alive()), True
+        self.messages.append(self._last)
+
+    def on_body(self, part: bytes) -> None:
+        self._last.body += part
+        self._idle_bytes = 0
+
+    def on_message_complete(self) -> None:
+        self._last.is_complete, self._is_in_body = True, False
+
+    def close(self) -> None:
+        """Breaks the cycle with the parser, which would keep a body in memory."""
+        del self._parser
+
+
+def _request(method: bytes, raw_target: bytes, fields: list[tuple[bytes, bytes]], *, needs_host: bool) -> Request:
+    """Raises: Malformed."""
+    headers: dict[str, str] = {}
+    size, target = len(raw_target), raw_target.decode("latin-1")
+    for raw_name, raw_value in fields:
+        name, value = raw_name.decode().lower(), raw_value.decode("latin-1").rstrip(" \t")
+        size += len(name) + len(value) + 4
+        if name in headers:
+            if name == "host":
+                raise Malformed("Host is given twice")
+            value = f"{headers[name]},{value}"
+        headers[name] = value
+    if size > HEAD_BYTES_MAX:
+        raise Malformed("the headers are too long", 431)
+    if needs_host and "host" not in headers:
+        raise Malformed("Host is missing")
+    if not target.startswith("/"):
+        absolute = _ABSOLUTE_TARGET.fullmatch(target)
+        if absolute is None:
+            raise Malformed("the target must be a path or an absolute URL")
+        headers["host"], target = absolute[1], f"/{absolute[2]}"  # its host replaces the header (RFC 9112, 3.2.2)
+    if not target.isascii():
+        raise Malformed("the target must be percent-encoded")
+    if "transfer-encoding" in headers and headers["transfer-encoding"].lower() != "chunked":
+        raise Malformed("the only Transfer-Encoding is chunked", 501)
+    return Request(method.decode(), target, headers)
+
+
+@lru_cache(maxsize=1)
+def _date(unix_seconds: int) -> str:
+    return formatdate(unix_seconds, usegmt=True)
+
+
+class Connection:
+    """One client's requests, one at a time. Methods raise Malformed and OSError."""
+
+    def __init__(self, task: Task, channel: Channel) -> None:
+        self.task = task
+        self.channel = channel
+        self._input = _Input()
+        self._message: _Message | None = None
+
+    @property
+    def has_tls(self) -> bool:
+        return isinstance(self.channel.sock, TlsSocket)
 
     def certificate_name(self) -> bytes | None:
-        """That of the client's certificate, once a request was read."""
-        return common_name(self._stream.getpeercert()) if isinstance(self._stream, trio.SSLStream) else None
+        """That of the client's certificate."""
+        sock = self.channel.sock
+        return common_name(sock.getpeercert()) if isinstance(sock, TlsSocket) else None
 
     async def read_request(self) -> Request | None:
         """The next request; None when the client has closed the connection."""
-        self._request = None
-        event = await self._next_event(HEAD_READ_BYTES)
-        if not isinstance(event, h11.Request):
-            return None
-        headers: dict[str, str] = {}
-        for raw_name, raw_value in event.headers:
-            name, value = raw_name.decode(), raw_value.decode("latin-1")
-            headers[name] = f"{headers[name]},{value}" if name in headers else value
-        target = event.target.decode("latin-1")
-        if absolute := _ABSOLUTE_TARGET.fullmatch(target):  # its host replaces the header (RFC 9112, 3.2.2)
-            headers["host"], target = absolute[1], f"/{absolute[2]}"
-        self._request = Request(event.method.decode(), target, headers)
-        if not target.startswith("/"):
-            raise h11.RemoteProtocolError("the target must be a path or an absolute URL")
-        if "content-length" in headers and "transfer-encoding" in headers:  # a proxy may have used the other one
-            raise h11.RemoteProtocolError("Content-Length and Transfer-Encoding exclude each other")
-        if headers.get("content-length", "0") == "0" and "transfer-encoding" not in headers:
-            self._parser.next_event()  # the end of the message
-        return self._request
+        self._message, messages = None, self._input.messages
+        if messages:
+            await self.task.pause()
+        while not messages:
+            if not await self._read(HEAD_READ_BYTES):
+                return None
+        self._message = messages.popleft()
+        return self._message.request
+
+    async def _read(self, size: int) -> bool:
+        """Returns False at the end of the input, if that lies between two requests."""
+        if self._input.error is not None:
+            raise self._input.error
+        data = await self.channel.receive(size)
+        self._input.feed(data)
+        return bool(data) or self._input.error is not None
 
     async def read_body(self, bytes_max: int) -> bytes:
         """Raises: HttpError for a longer one, and for one that is compressed."""
-        assert self._request is not None
-        if self._request.headers.get("content-encoding", "").lower() not in ("", "identity"):  # RFC 9110, 15.5.16
+        message = self._message
+        assert message is not None
+        headers, body = message.request.headers, message.body
+        if headers.get("content-encoding", "").lower() not in ("", "identity"):  # RFC 9110, 15.5.16
             text = "Content-Encoding is not supported; send the value as it is to be stored"
             raise HttpError(415, text, [("Accept-Encoding", "identity")])
-        too_long = HttpError(413, f"the body is longer than {bytes_max} bytes")
-        if int(self._request.headers.get("content-length", "0")) > bytes_max:
-            raise too_long
-        if self._parser.they_are_waiting_for_100_continue:
-            await self._send(h11.InformationalResponse(status_code=100, headers=[], reason="Continue"))
-        body = bytearray()
-        while self._parser.their_state is h11.SEND_BODY:
-            if isinstance(event := await self._next_event(BODY_READ_BYTES), h11.Data):
-                body += event.data
-                if len(body) > bytes_max:
-                    raise too_long
+        if not message.is_complete and int(headers.get("content-length", "0").lstrip("0") or "0") <= bytes_max:
+            if message.is_current and not body and "100-continue" in headers.get("expect", "").lower():
+                await self.channel.send_all(b"HTTP/1.1 100 Continue\r\n\r\n")
+            while not message.is_complete and len(body) <= bytes_max:
+                await self._read(BODY_READ_BYTES)
+        if not message.is_complete or len(body) > bytes_max:
+            raise HttpError(413, f"the body is longer than {bytes_max} bytes")
+        message.body = bytearray()
         return bytes(body)
 
-    async def respond(self, response: Response, *, may_stay_open: bool) -> bool:
+    async def respond(self, response: Response) -> bool:
         """Sends a response. Returns whether another request may follow."""
-        stays_open = may_stay_open and self._parser.their_state is h11.DONE
-        headers = [*_COMMON_HEADERS, ("Content-Security-Policy", response.policy), *response.headers]
-        headers.append(("Date", formatdate(usegmt=True)))
-        has_content = response.status not in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
-        if has_content:
-            headers += [("Content-Type", response.content_type), ("Content-Length", str(len(response.body)))]
-        if not stays_open:
-            headers.append(("Connection", "close"))
-        head = h11.Response(status_code=response.status, headers=headers, reason=HTTPStatus(response.status).phrase)
-        is_head = self._request is not None and self._request.method == "HEAD"
-        body = memoryview(response.body if has_content and not is_head else b"")
-        await self._send(head, h11.Data(bytes(body[:BODY_WRITE_BYTES])))
-        for at in range(BODY_WRITE_BYTES, len(body), BODY_WRITE_BYTES):
-            await self._send(h11.Data(bytes(body[at : at + BODY_WRITE_BYTES])))
-        self._parser.send(h11.EndOfMessage())  # no bytes, since the length was given
-        if stays_open:
-            self._parser.start_next_cycle()
+        message, body = self._message, response.body
+        stays_open = message is not None and message.is_complete and message.keeps_alive
+        head = f"{_STATUS_LINES[response.status]}{_COMMON_HEADERS}Content-Security-Policy: {response.policy}\r\n"
+        for name, value in response.headers:
+            head += f"{name}: {value}\r\n"
+        if response.status in (204, 304):
+            body = b""
+        else:
+            head += f"Content-Type: {response.content_type}\r\nContent-Length: {len(body)}\r\n"
+        head += f"Date: {_date(int(time.time()))}\r\n" + ("\r\n" if stays_open else "Connection: close\r\n\r\n")
+        if message is not None and message.request.method == "HEAD":
+            body = b""
+        await self.channel.send_all(head.encode("latin-1") + body[:JOINED_BYTES_MAX])
+        if len(body) > JOINED_BYTES_MAX:
+            await self.channel.send_all(memoryview(body)[JOINED_BYTES_MAX:])
         return stays_open
 
     async def finish(self) -> None:
-        """Discards the rest of an unread request first: closing would reset the connection and lose the response."""
-        if self._parser.their_state in (h11.SEND_BODY, h11.ERROR):
-            if isinstance(self._stream, trio.SocketStream):
-                await self._stream.send_eof()
-            while await self._stream.receive_some(BODY_READ_BYTES):
+        """Discards the rest of an unread request: closing would reset the connection and lose the response."""
+        if self._input.error is not None or (self._message is not None and not self._message.is_complete):
+            if not self.has_tls:
+                self.channel.sock.shutdown(socket.SHUT_WR)
+            while await self.channel.receive(BODY_READ_BYTES):
                 pass
-        await self._stream.aclose()
 
-    async def _next_event(self, read_bytes: int) -> object:
-        while (event := self._parser.next_event()) is h11.NEED_DATA:
-            self._parser.receive_data(bytes(await self._stream.receive_some(read_bytes)))
-        return event
-
-    async def _send(self, *events: h11.Event) -> None:
-        await self._stream.send_all(b"".join(self._parser.send(event) or b"" for event in events))
+    def close(self) -> None:
+        self._input.close()
+        self.channel.close()

@@ -1,31 +1,28 @@
-"""The Redis session of one HTTP request.
+"""The Redis session in which an HTTP request runs.
 
-It is an ordinary client of the node, connected through a socket pair. It is admitted by the address of the HTTP client
-and logs in with the request's credentials, so protected mode, `maxclients` and the ACL apply as on the Redis port.
+It is an ordinary client of the node, connected through a socket pair. Each request is admitted by the address of the
+HTTP client and logs in with its own credentials. So protected mode, `maxclients` and the ACL apply to each.
 """
 
 import base64
 import socket
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
-from functools import partial
-from typing import Any, cast
-
-import trio
+from collections.abc import Sequence
+from typing import Any
 
 from makoredis.admin.common.wire import code_of, error_text
-from makoredis.admin.web.bridge import Bridge
 from makoredis.admin.web.protocol import Connection, HttpError, Request
+from makoredis.admin.web.tasks import Channel, Task
 from makoredis.base.addresses import address_text
 from makoredis.server.acl.control import user_name
 from makoredis.server.net.admission import refuse_connection
 from makoredis.server.server import Server
+from makoredis.server.sessions.connection import OPEN
 from resp.decode import ReplyParser
 from resp.encode import encode_command
 from resp.replies import Error
 
 REPLY_BYTES_MAX = 64 * 1024 * 1024
-READ_BYTES = 256 * 1024
+READ_BYTES = 64 * 1024
 
 _CHALLENGE = (("WWW-Authenticate", 'Basic realm="makoredis", charset="UTF-8"'),)
 _HEADERS = {401: _CHALLENGE, 503: (("Retry-After", "1"),)}
@@ -60,10 +57,44 @@ class CommandError(HttpError):
 class Session:
     """Runs commands one at a time."""
 
-    def __init__(self, stream: trio.SocketStream, user: bytes) -> None:
-        self.user = user
-        self._stream = stream
+    def __init__(self, server: Server, task: Task, client: socket.socket) -> None:
+        """Takes the addresses of the HTTP client's socket. Raises: OSError."""
+        address, laddress = (address_text(*name[:2]) for name in (client.getpeername(), client.getsockname()))
+        own, other = socket.socketpair()
+        other.setblocking(False)
+        self._server = server
+        self.task = task
+        self._channel = Channel(task, own)
+        self._client = server.new_session(other, address, laddress)
+        server.reactor.begin(self._client)
         self._parser = ReplyParser()
+        self._is_sound = True
+        """Whether each command has had its reply, and none was an error."""
+
+    @property
+    def user(self) -> bytes:
+        return user_name(self._client)
+
+    def is_reusable(self) -> bool:
+        """Returns whether it differs from a new session only in its login and its protocol."""
+        client = self._client
+        return self._is_sound and client.connection.phase is OPEN and client.multi is None and not client.watch_marks
+
+    async def log_in(self, login: list[bytes], certificate_name: bytes | None) -> None:
+        """Ends the last request's login, and begins this one's. Raises: HttpError."""
+        server, client = self._server, self._client
+        client.connection.touch(server.clock.steady)
+        server.acl.log_out(client)
+        server.acl.log_in_by_certificate(client, certificate_name)
+        if not login and client.authenticated and client.protocol == 3:
+            return
+        try:
+            await self.call(b"HELLO", b"3", *login)
+        except CommandError as error:
+            raise error if login or error.status != 401 else CommandError("NOAUTH Authentication required.") from None
+
+    def close(self) -> None:
+        self._channel.close()
 
     async def call(self, *words: bytes) -> Any:
         """A command's reply, in RESP3. Raises: HttpError."""
@@ -84,36 +115,51 @@ class Session:
     async def call_all(self, commands: Sequence[Sequence[bytes]]) -> list[Any]:
         """The replies of a pipeline, errors included. Raises: HttpError."""
         replies: list[Any] = []
-        size = 0
+        size, was_sound, self._is_sound = 0, self._is_sound, False
         try:
-            await self._stream.send_all(b"".join(map(encode_command, commands)))
-            while len(replies) < len(commands) and (data := await self._stream.receive_some(READ_BYTES)):
+            await self._channel.send_all(b"".join(map(encode_command, commands)))
+            while len(replies) < len(commands) and (data := await self._channel.receive(READ_BYTES)):
                 size += len(data)
                 if size > REPLY_BYTES_MAX:
                     raise HttpError(422, f"the result is longer than {REPLY_BYTES_MAX} bytes; use the Redis port")
                 replies += self._parser.parse(data)
             if len(replies) == len(commands):
+                self._is_sound = was_sound and Error not in map(type, replies)
                 return replies
-        except trio.BrokenResourceError:
+        except ConnectionError:
             pass
         raise CommandError("UNKNOWN the node closed the session; the command may or may not have taken effect")
 
 
-@asynccontextmanager
-async def open_session(
-    server: Server, bridge: Bridge, connection: Connection, request: Request
-) -> AsyncIterator[Session]:
-    """Raises: HttpError if the client is refused or cannot log in."""
-    login = _login(request.headers.get("authorization"))
-    name = None if login else connection.certificate_name()
-    sock, user = await bridge.call(partial(_admit, server, cast(socket.socket, connection.socket), name))
-    async with trio.SocketStream(trio.socket.from_stdlib_socket(sock)) as stream:
-        session = Session(stream, login[1] if login else user)
-        try:
-            await session.call(b"HELLO", b"3", *login)
-        except CommandError as error:
-            raise error if login or error.status != 401 else CommandError("NOAUTH Authentication required.") from None
-        yield session
+class Sessions:
+    """Gives each request of one connection its session. That is the last request's, if it has left nothing behind."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._kept: Session | None = None
+
+    async def begin(self, server: Server, request: Request) -> Session:
+        """`end` has to follow. Raises: HttpError if the client is refused or cannot log in."""
+        login, connection = _login(request.headers.get("authorization")), self._connection
+        self.end()  # the node may have closed it since
+        client, others = connection.channel.sock, len(server.reactor.sessions) - (self._kept is not None)
+        refusal = refuse_connection(server.config, server.stats, server.acl, client, others)
+        if refusal is not None:
+            self.close()
+            raise CommandError(refusal.decode().removeprefix("-").rstrip())
+        session = self._kept = self._kept or Session(server, connection.task, client)
+        await session.log_in(login, None if login else connection.certificate_name())
+        return session
+
+    def end(self) -> None:
+        """Closes a session that cannot be reused, which also recalls its command."""
+        if self._kept is not None and not self._kept.is_reusable():
+            self.close()
+
+    def close(self) -> None:
+        if self._kept is not None:
+            self._kept.close()
+            self._kept = None
 
 
 def _login(authorization: str | None) -> list[bytes]:
@@ -128,20 +174,3 @@ def _login(authorization: str | None) -> list[bytes]:
     if scheme.lower() != "basic" or not colon:
         raise HttpError(401, "the Authorization header is not valid Basic authentication", _CHALLENGE)
     return [b"AUTH", user or b"default", password]
-
-
-def _admit(server: Server, client: socket.socket, certificate_name: bytes | None) -> tuple[socket.socket, bytes]:
-    """On the node's loop: begins a session for an HTTP client. Returns the client's end of it, and its user."""
-    try:
-        addresses = [address_text(*name[:2]) for name in (client.getpeername(), client.getsockname())]
-        refusal = refuse_connection(server.config, server.stats, server.acl, client, len(server.reactor.sessions))
-    except OSError as error:
-        raise trio.BrokenResourceError from error
-    if refusal is not None:
-        raise CommandError(refusal.decode().removeprefix("-").rstrip())
-    own, other = socket.socketpair()
-    other.setblocking(False)
-    session = server.new_session(other, addresses[0], addresses[1])
-    server.acl.log_in_by_certificate(session, certificate_name)
-    server.reactor.begin(session)
-    return own, user_name(session)

@@ -1,7 +1,7 @@
 """Gathers the reports of all nodes over the peer connections, and judges them. Nothing is sent unless somebody asks.
 
-`Survey` runs on the node's loop, and serves MAKO HEALTH. `ClusterView` serves the HTTP thread from it, and keeps what
-was gathered. So a later request fetches only what is new, and a node's history outlives the node.
+`Survey` serves MAKO HEALTH. `ClusterView` serves the HTTP port from it, and keeps what was gathered.
+So a later request fetches only what is new, and a node's history outlives the node.
 """
 
 import time
@@ -11,14 +11,13 @@ from functools import partial
 from math import inf
 
 import msgspec
-import trio
 
 from makoredis.admin.web import probe
-from makoredis.admin.web.bridge import Bridge, call_soon
 from makoredis.admin.web.history import History, charts, recent_events
 from makoredis.admin.web.overview import Facts, Layout, overview, summary
 from makoredis.admin.web.redaction import without_names
 from makoredis.admin.web.reports import NodeState, Report, decode_report
+from makoredis.admin.web.tasks import Slots, Task, suspend
 from makoredis.base import console
 from makoredis.base.ids import NodeId
 from makoredis.cluster.net.messages import ReportRequest, ReportResponse
@@ -51,7 +50,7 @@ class _Round:
 
 
 class Survey:
-    """Lives on the node's loop. Times are monotonic seconds."""
+    """Times are monotonic seconds."""
 
     def __init__(self, server: Server, own_report: Callable[[int], Report]) -> None:
         self._server = server
@@ -116,43 +115,49 @@ def _as_reply(facts: Facts) -> Map:
 
 
 class ClusterView:
-    """Lives on the HTTP thread."""
+    """The last survey, and the history that all surveys have brought."""
 
-    def __init__(self, survey: Survey, bridge: Bridge) -> None:
+    def __init__(self, survey: Survey, now: Callable[[], float]) -> None:
         self._survey = survey
-        self._bridge = bridge
+        self._now = now
         self._histories: dict[int, History] = {}
-        self._lock = trio.Lock()
+        self._lock = Slots(1)
         self._overview: Facts = {}
         self._up: list[int] = []
         self._gathered_at = -inf
 
-    async def health(self) -> Facts:
+    async def health(self, task: Task) -> Facts:
         """Returns what MAKO HEALTH does, without the names of keys."""
-        await self._refresh()
+        await self._refresh(task)
         return summary(self._overview)
 
-    async def cluster(self, since: int) -> Facts:
+    async def cluster(self, task: Task, since: int) -> Facts:
         """Everything that the console shows, with the charts from a time on."""
-        await self._refresh()
+        await self._refresh(task)
         shown = {"charts": charts(self._histories, self._up, since), "events": recent_events(self._histories)}
         return {"time": time.time(), **self._overview, **shown}
 
-    async def _refresh(self) -> None:
-        async with self._lock:
-            if trio.current_time() - self._gathered_at > REUSE_SECONDS:
-                self._add(*await self._gather({node: history.latest for node, history in self._histories.items()}))
-                self._gathered_at = trio.current_time()
+    async def _refresh(self, task: Task) -> None:
+        try:
+            await self._lock.acquire(task)
+            if self._now() - self._gathered_at > REUSE_SECONDS:
+                self._add(*await self._gather(task, {node: each.latest for node, each in self._histories.items()}))
+                self._gathered_at = self._now()
+                await task.share()
+        finally:
+            self._lock.release(task)
 
-    async def _gather(self, since: Mapping[int, int]) -> tuple[Facts, list[Report]]:
-        sender, receiver = trio.open_memory_channel[tuple[Facts, list[Report]]](1)
-        token = trio.lowlevel.current_trio_token()
+    async def _gather(self, task: Task, since: Mapping[int, int]) -> tuple[Facts, list[Report]]:
+        results: list[tuple[Facts, list[Report]]] = []
 
         def done(facts: Facts, reports: list[Report]) -> None:
-            call_soon(token, partial(sender.send_nowait, (facts, reports)))
+            results.append((facts, reports))
+            task.wake()
 
-        await self._bridge.call(partial(self._survey.gather, lambda node: since.get(node, 0), done))
-        return await receiver.receive()
+        self._survey.gather(lambda node: since.get(node, 0), done)
+        while not results:
+            await suspend()
+        return results[0]
 
     def _add(self, facts: Facts, reports: list[Report]) -> None:
         for report in reports:

@@ -167,6 +167,8 @@ class Routes:
         self.conditional_exec.name = CONDITIONAL_EXEC.decode()
         self.conditional_exec.kind |= GUARD
         self._all = list(self.by_name.values())
+        self.descriptions: dict[tuple[bool, int], bytes] = {}
+        """The encoded replies of COMMAND (False) and COMMAND DOCS (True), by protocol, once they were requested."""
         self.containers = {name.split("|")[0] for name in self.by_name if "|" in name}
         self.direct: dict[bytes, Route] = {}
         """The commands without subcommands, by the spellings that clients use."""
@@ -246,6 +248,10 @@ class Routes:
     def call_count(self) -> int:
         """Since start or CONFIG RESETSTAT."""
         return sum(route.calls for route in self._all)
+
+    def used(self) -> list[Route]:
+        """Returns the routes that have been called since then."""
+        return [route for route in self._all if route.calls > 0]
 
     def _subcommand(self, name: str, argv: Sequence[bytes]) -> Route:
         if len(argv) == 1:
