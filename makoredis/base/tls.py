@@ -6,6 +6,7 @@ steps, and `Greetings` sees to these.
 
 import select
 import ssl
+import sys
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -25,7 +26,7 @@ HANDSHAKE_SECONDS = 10.0
 """Who has not finished by then is hung up on."""
 STORM_SECONDS = 0.02
 """When a thousand clients come back at once, their handshakes take a second, in which nobody may take this node for
-dead. So they have half of the time at most: `STORM_SHARE` of each such period."""
+dead. So beside other work they have half of the time: `STORM_SHARE` of each such period."""
 STORM_SHARE = 0.5
 WARNING_SHARE = 0.1
 WARNING_SECONDS_MAX = 14 * 86400
@@ -357,6 +358,10 @@ class Handshakes:
             return sock.shake()
         finally:
             self._left_seconds -= self._now() - began
+
+    def allow_step(self) -> None:
+        """Lets one more step run beyond the share, because nothing else wants the time."""
+        self._left_seconds = max(self._left_seconds, sys.float_info.min)
 
 
 class Greetings:

@@ -68,6 +68,8 @@ class Doors:
         """By file descriptor."""
         self._with_tls: set[int] = set()
         self._handshakes = Handshakes(reactor.node.now)
+        self.step_count = 0
+        """How many handshakes were ready in this turn."""
         self._said_at = 0.0
 
     def add(self, listener: socket.socket, *, has_tls: bool) -> None:
@@ -136,6 +138,7 @@ class Doors:
         """Goes on with a handshake whose socket is ready."""
         reactor, connection = self.reactor, session.connection
         assert isinstance(connection.sock, TlsSocket)
+        self.step_count += 1
         try:
             wanted = self._handshakes.shake(connection.sock)
         except OSError as error:
@@ -155,6 +158,12 @@ class Doors:
         else:
             connection.send(refusal)
             reactor.clients.close(session, "refused")
+
+    def end_turn(self, event_count: int) -> None:
+        """A turn that had only handshakes shows that they keep nobody waiting, so they go on beyond their share."""
+        if self.step_count >= event_count:
+            self._handshakes.allow_step()
+        self.step_count = 0
 
     def fail(self, session: Session, why: str) -> None:
         """Ends a handshake. Without a reason, the client only wanted to know whether somebody is here."""

@@ -260,6 +260,8 @@ class Reactor:
                 self._readable(session)
             if event & WRITABLE:
                 session.connection.want_flush()
+        if self.doors.step_count > 0:
+            self.doors.end_turn(len(events))
         if clients.resumed:
             self.run_resumed()
         if clients.deferred:
