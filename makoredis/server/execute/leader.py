@@ -4,6 +4,7 @@ The requests fall into transactions so that none waits on another's account:
 
 * Reads of keys on which nothing is pending are answered at once.
 * The other reads, and the writes, are one transaction each for every set of shards whose pending work they see.
+* A transaction that only publishes is not logged where no peer or feed consumer could read it.
 * Requests on the fast path that depend on nothing pending are one transaction, ahead of the others.
 * Requests behind the same queued cross-shard transactions get one place, and run together there.
 * A request that borrows keys of other shards becomes a *guest* (`crossshard.home_last`).
@@ -21,6 +22,7 @@ from makoredis.cluster.net.batch_messages import AwaitKeys, BatchAnswered, Forge
 from makoredis.cluster.node import Node
 from makoredis.cluster.shards import Shards
 from makoredis.cluster.tickets import Ticket
+from makoredis.data.events import MESSAGE, SHARD_MESSAGE
 from makoredis.server.execute import limits
 from makoredis.server.execute.handlers import Handlers
 from makoredis.server.execute.loop import Execution
@@ -31,6 +33,7 @@ from makoredis.server.execute.waiters import Try, Waiter, Waiters, queue_of
 from makoredis.server.execute.wire import requests_in
 from makoredis.server.lookup.keys import Name, lock_on_all, locks_on
 from makoredis.server.notify.pubsub import PubSub
+from makoredis.server.notify.stream import ChangeStream, Unlogged
 from makoredis.server.sessions.request import BATCH, HOME, NO_NANOS, NO_STOP, SIGNED, WHOLE, Request
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.peer_leases import PeerLeases
@@ -141,6 +144,7 @@ class Leader:
         handlers: Handlers,
         performer: Performer,
         pubsub: PubSub,
+        stream: ChangeStream,
         leases: PeerLeases,
     ) -> None:
         self.node = node
@@ -165,6 +169,7 @@ class Leader:
         self.is_stopping = False
         """Whether other nodes' requests are turned away, because their results might not leave any more."""
         self._count_receivers = pubsub.count_receivers
+        self._stream = stream
         self._is_clock_fresh = False
         """Whether the next transaction may go by the time of the turn."""
 
@@ -447,7 +452,9 @@ class Leader:
             execution.watching.end()
         gate: Gate | None = None
         is_logged = len(access.effects) > 0 or len(access.notices) > 0 or batch.now_ms != 0
-        if is_logged or (pending.has_bound and _must_log(execution, batch)):
+        if len(access.effects) == 0 and len(access.notices) > 0 and self._needs_no_log(participant, access.notices):
+            gate, ts = self._publish(execution, batch), participant.ts_behind(pending.items[-1:])
+        elif is_logged or (pending.has_bound and _must_log(execution, batch)):
             participant.clock.observe(batch.ts)
             gate, ts = self._log(execution, batch), participant.executed_ts
         elif pending.is_settled() and len(participant.order.places) == 0:
@@ -467,6 +474,33 @@ class Leader:
             if served.is_write and gate is not None:
                 in_place.add_answer(RequestRecord(*waiter.origin, waiter.sequence, waiter.sequence - 1, served.replies))
             Batch(self, waiter.node, waiter.origin[0], batch.shard, [served]).wait_at(gate, ts)
+
+    def _needs_no_log(self, participant: Participant, notices: list[tuple[int, bytes, bytes, int]]) -> bool:
+        """Returns whether these are messages that only this node's clients can get, behind this shard's own writes."""
+        if self.node.is_replicated or participant.space.config.is_followed:
+            return False
+        for notice in notices:
+            if notice[0] != MESSAGE and notice[0] != SHARD_MESSAGE:
+                return False
+        return not participant.pending.has_bound and len(participant.order.places) == 0 and participant.locks.is_empty()
+
+    def _publish(self, execution: Execution, batch: Batch) -> Gate | None:
+        """Hands messages to the stream, behind the shard's pending writes. Returns the gate of the last of those.
+
+        If that gate is void, the messages are dropped with it, and the retry publishes them.
+        """
+        participant, access = execution.leader(), execution.access
+        pending, clock = participant.pending, participant.clock
+        after_ts = max(self.shards.knowledge.logged_ts, participant.executed_ts)
+        clock.observe(max(after_ts, batch.ts))
+        messages = Unlogged(self._stream, access.notices, after_ts, clock.tick(participant.wall_us))
+        access.notices = []
+        gate = None if pending.is_settled() else participant.gate_of_item(pending.items[-1])
+        if gate is None or gate.is_open:
+            messages.release()
+        else:
+            gate.waiters.append(messages)
+        return gate
 
     def _log(self, execution: Execution, batch: Batch) -> Gate:
         participant, requests = execution.leader(), batch.requests

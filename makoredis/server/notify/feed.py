@@ -144,7 +144,8 @@ class Feed:
 
     def _may_lag(self) -> bool:
         """Whether an acknowledged transaction may not be delivered here yet: it waits for every earlier timestamp."""
-        return self.node.is_replicated or len(self.node.shards.replicas) > 1 or len(self.stream.waiting) > 0
+        has_queue = len(self.stream.waiting) > 0 or len(self.stream.unlogged) > 0
+        return self.node.is_replicated or len(self.node.shards.replicas) > 1 or has_queue
 
     def _command(self, argv: list[bytes]) -> str:
         """The name of a request's command, which the configuration may have renamed; empty if it is not valid."""
@@ -246,12 +247,20 @@ class Feed:
             stream.gap = None
         pubsub.interests.check_leaders()
         for change in changes:
+            if len(stream.unlogged) > 0:
+                self._deliver_unlogged(change.ts - 1)
             if change.notices:
                 pubsub.announce(change.notices, change.ts)
             if change.keys and tracking.concerns(change):
                 tracking.announce(change)
+        if len(stream.unlogged) > 0:
+            self._deliver_unlogged(stream.complete_ts())
         if self.node.shards.freshness.keep_up(stream.awaited_ts):
             self.clients.defer(nothing)  # a shard that is led here may have to propose
+
+    def _deliver_unlogged(self, ts: int) -> None:
+        for messages in self.stream.take_unlogged(ts):
+            self.pubsub.announce(messages.notices, messages.ts)
 
     # -- gaps
 
@@ -270,6 +279,7 @@ class Feed:
         elif now - max(self._listening_since, self._complete_at(now)) > node.settings.max_staleness_seconds:
             self._listening_since = now
             self.stream.waiting.clear()
+            self.stream.unlogged.clear()
             self.close_all("this node has not been up to date for max_staleness_ms")
 
     def _complete_at(self, now: float) -> float:

@@ -6,6 +6,9 @@ replicas, so a cursor survives leader changes and lost messages. It takes over f
 an exact entry.
 
 A committed transaction may still be void. That is decided when the node's snapshot has passed it.
+
+A node without peers or feed consumers does not log a transaction that only publishes (`Unlogged`). Its messages follow
+the logged transactions that preceded it, so they need no entry and no watermark of their own.
 """
 
 from bisect import bisect_right, insort
@@ -18,21 +21,25 @@ from makoredis.cluster.directory.shard_set import ShardSet
 from makoredis.cluster.net.feed_messages import (
     FROM_NOW,
     KEYS,
+    NOTICES,
     BarrierRequest,
     BarrierResponse,
     Change,
     Changes,
     FetchChanges,
+    Notices,
 )
 from makoredis.cluster.shards import Shards
 from makoredis.data.events import POSITION_SHIFT
 from makoredis.server.notify.source import Send, changes_of
+from makoredis.txn.gate import Waiter
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.follower import replica_of
 from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.vectors import from_wire
 
 _TS = attrgetter("ts")
+_AFTER_TS = attrgetter("after_ts")
 
 
 class Cursor:
@@ -44,6 +51,21 @@ class Cursor:
         """No transaction up to this timestamp is behind `index`."""
         self.asked = (0, 0)
         """The leader and term that have the request in flight."""
+
+
+class Unlogged(Waiter):
+    """The messages of a transaction that is in no log. They join the stream when the writes before them are final."""
+
+    def __init__(self, stream: "ChangeStream", notices: Notices, after_ts: int, ts: int) -> None:
+        self._stream = stream
+        self.notices = notices
+        self.after_ts = after_ts
+        """The messages follow the logged transactions up to this timestamp, and precede the others."""
+        self.ts = ts
+        """The transaction's own timestamp, which no watermark has to reach."""
+
+    def release(self) -> None:
+        self._stream.add_unlogged(self)
 
 
 class ChangeStream:
@@ -65,8 +87,10 @@ class ChangeStream:
         self._set = shards.slots.set
         self.waiting: list[Change] = []
         """Those that wait for other shards, by timestamp."""
+        self.unlogged: list[Unlogged] = []
+        """These messages wait for the changes before them, by `after_ts`."""
         self.awaited_ts = 0
-        """Of the latest of them that a client has to hear of. The others are no reason to hurry idle shards."""
+        """Of the latest change that a client has to hear of. The others are no reason to hurry idle shards."""
         self.gap: str | None = None
         """Why changes are missing; the owner resets it."""
 
@@ -79,7 +103,7 @@ class ChangeStream:
         if not wants:
             for replica in self._reporting.values():
                 replica.reported = None
-            self.cursors, self._reporting, self.waiting = {}, {}, []
+            self.cursors, self._reporting, self.waiting, self.unlogged = {}, {}, [], []
             return
         if not before:
             self._set = shards.slots.set
@@ -177,9 +201,32 @@ class ChangeStream:
             if change.ts > max(shown_ts, self.awaited_ts) and (change.notices or self._is_tracked(change)):
                 self.awaited_ts = change.ts
 
+    def add_unlogged(self, messages: Unlogged) -> None:
+        """Queues messages that are final, if anybody listens."""
+        if not self.wants & NOTICES:
+            return
+        queue = self.unlogged
+        if len(queue) > 0 and queue[-1].after_ts > messages.after_ts:
+            insort(queue, messages, key=_AFTER_TS)
+        else:
+            queue.append(messages)
+        if messages.after_ts > self._shards.snapshot.ts:
+            self.awaited_ts = max(self.awaited_ts, messages.after_ts)
+
+    def take_unlogged(self, ts: int) -> list[Unlogged]:
+        """Returns the messages that are due once the changes up to a timestamp have been delivered."""
+        queue = self.unlogged
+        count = len(queue) if len(queue) == 0 or queue[-1].after_ts <= ts else bisect_right(queue, ts, key=_AFTER_TS)
+        due = queue[:count]
+        del queue[:count]
+        return due
+
     def complete_ts(self) -> int:
         """After `take`: it has returned every final transaction up to here."""
-        return min([self._shards.snapshot.ts, *[cursor.closed_ts for cursor in self.cursors.values()]])
+        ts = self._shards.snapshot.ts
+        for cursor in self.cursors.values():
+            ts = min(ts, cursor.closed_ts)
+        return ts
 
     def take(self) -> list[Change]:
         """The next final changes. To be called after the shards have ended their turn."""
