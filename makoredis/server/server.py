@@ -219,7 +219,8 @@ class Server(Stages):
         self.handlers = handlers = Handlers(routes, stats, conditions, scripting, RangeViews(node), slow)
         self.long_replies = long_replies = LongReplies(node, agenda, clients, handlers.views)
         self.performer = Performer(node, clock, conditions, handlers, pubsub)
-        self.leader = leader = Leader(node, clock, conditions, handlers, self.performer, pubsub, self.leases)
+        leader = Leader(node, clock, conditions, handlers, self.performer, pubsub, feed.stream, self.leases)
+        self.leader = leader
         snapshot = SnapshotReads(node, clock, handlers)
         fetching = Fetching(node, clock, handlers, pubsub, conditions.oversize, snapshot)
         self.scheduler = scheduler = Scheduler(node, clients, leader, fetching)
@@ -261,7 +262,7 @@ class Server(Stages):
         self.eviction = Eviction(
             node, config, clock, self.timer, conditions, self.latency, self.memory, clients, accounts
         )
-        self.census = Census(node, clients, self.waiting, self.eviction, self.scripting.engine.interpreter)
+        self.census = Census(node, clients, self.waiting, self.eviction, self.scripting.engine)
         self.prefetch = Prefetch(node, conditions, self.router, self.reactor)
         self.backups = Backups(node, config, clock, self.stats, clients, self.settings.local)
         self.reclaimer = Reclaimer(node, clock, self.eviction, self.rates)

@@ -64,7 +64,7 @@ def client_list(server: "Server", session: Session, *options: bytes) -> Reply:
             chosen = [each for each in chosen if each.id in ids]
         else:
             raise SYNTAX_ERROR
-    return Verbatim(b"txt", "".join(server.client_info.line(each, session) + "\n" for each in chosen).encode())
+    return Verbatim(b"txt", server.client_info.lines(chosen, session))
 
 
 def _type(raw: bytes) -> str:

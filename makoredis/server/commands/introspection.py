@@ -1,16 +1,20 @@
 """COMMAND: what the server knows of its commands. redis-cli's hints and cluster clients read it."""
 
+from collections import deque
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from makoredis.base.errors import ClientError
+from makoredis.cluster.jobs import Steps
 from makoredis.commands.arguments import SYNTAX_ERROR
 from makoredis.commands.glob import matches
 from makoredis.commands.table import TABLE, CommandRow, KeyPositions, KeySpec, documents
-from makoredis.server.lookup.routes import session_command
+from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.client import Client
+from makoredis.server.sessions.session import Session
 from makoredis.server.users.categories import ALL_CATEGORIES, categories_of
-from resp.replies import Map, Reply, SetReply, Simple
+from resp.encode import encode
+from resp.replies import Map, Raw, Reply, SetReply, Simple
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
@@ -18,7 +22,7 @@ if TYPE_CHECKING:
 
 @session_command("COMMAND", "Returns detailed information about all commands.")
 def command(server: "Server", session: Client, *ignored: bytes) -> Reply:
-    return [_info(server, name) for name in _top_level(server)]
+    return _of_all(server, session, is_docs=False)
 
 
 @session_command("COMMAND|COUNT", "Returns a count of commands.")
@@ -35,8 +39,47 @@ def command_info(server: "Server", session: Client, *names: bytes) -> Reply:
 
 @session_command("COMMAND|DOCS", "Returns documentary information about one, multiple or all commands.")
 def command_docs(server: "Server", session: Client, *names: bytes) -> Reply:
-    wanted = [_table_name(name) for name in names] if names else _top_level(server)
-    return Map([(name.lower().encode(), _docs(server, name)) for name in wanted if _exists(server, name)])
+    if not names:
+        return _of_all(server, session, is_docs=True)
+    return _described(server, [name for name in map(_table_name, names) if _exists(server, name)], is_docs=True)
+
+
+def _described(server: "Server", names: list[str], *, is_docs: bool) -> Map | list[Reply]:
+    if is_docs:
+        return Map([(name.lower().encode(), _docs(server, name)) for name in names])
+    return [_info(server, name) for name in names]
+
+
+def _of_all(server: "Server", session: Client, *, is_docs: bool) -> Reply:
+    """The reply never changes, and takes over 10 ms to build. So a job builds it once, unless EXEC cannot wait."""
+    if not isinstance(session, Session) or server.scripting.run_of_now is not None:  # a script has its own protocol
+        return _described(server, _top_level(server), is_docs=is_docs)
+    known, key = server.routes.descriptions, (is_docs, session.protocol)
+    if key not in known and session.in_exec:
+        deque(_encode_all(server, *key), maxlen=0)
+    if key in known:
+        return Raw(known[key])
+
+    def steps() -> Steps:
+        yield from _encode_all(server, *key)
+        server.clients.reply(session, known[key])
+
+    server.clients.waits.hold(session)
+    server.node.jobs.start("command", steps())
+    return NO_REPLY
+
+
+def _encode_all(server: "Server", is_docs: bool, protocol: int) -> Steps:
+    """Encodes one command in each step, until this job or another one has the whole reply."""
+    known, names = server.routes.descriptions, _top_level(server)
+    kind, count = (b"%", len(names)) if is_docs and protocol == 3 else (b"*", len(names) * (1 + is_docs))
+    parts = [b"%b%d\r\n" % (kind, count)]
+    for name in names:
+        yield None
+        if (is_docs, protocol) in known:
+            return
+        parts.append(encode(_described(server, [name], is_docs=is_docs), protocol).partition(b"\r\n")[2])
+    known[is_docs, protocol] = b"".join(parts)
 
 
 @session_command("COMMAND|LIST", "Returns a list of command names.")

@@ -10,6 +10,7 @@ from makoredis.base.ids import NodeId
 from makoredis.base.latencies import Histogram
 from makoredis.cluster.node import Node
 from makoredis.server.crossshard.contention import Contention
+from makoredis.server.memory.meter import read_proc
 from makoredis.server.stats.latency import LatencyMonitor, quoted
 
 _REDIS_EVENTS = {"expiry": "expire-cycle", "eviction": "eviction-cycle"}
@@ -19,8 +20,7 @@ _REDIS_EVENTS = {"expiry": "expire-cycle", "eviction": "eviction-cycle"}
 def cpu_wait_seconds() -> float:
     """Returns how long this thread has been runnable without a CPU; 0 where the kernel does not count that."""
     try:
-        with open("/proc/thread-self/schedstat", "rb") as file:
-            return int(file.read().split()[1]) / 1e9
+        return int(read_proc("/proc/thread-self/schedstat").split()[1]) / 1e9
     except OSError:
         return 0.0
 

@@ -6,19 +6,18 @@ figures, and INFO, the metrics and the console have its last results. `INFO memo
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from dataclasses import asdict, dataclass
 from math import inf
 from time import thread_time
 from typing import Any, Generic, TypeVar
 
 from makoredis.cluster.jobs import WAIT, Steps
 from makoredis.cluster.node import Node
-from makoredis.commands.lua.interpreter import Interpreter
+from makoredis.commands.lua.engine import ScriptEngine
 from makoredis.server.memory.clients import held_bytes, session_bytes
 from makoredis.server.memory.eviction import Eviction
-from makoredis.server.memory.meter import anonymous_bytes
 from makoredis.server.request.waiting import Waiting
 from makoredis.server.sessions.clients import ClientTable
+from makoredis.storage.layout import table_range
 
 AT_ONCE_MAX = 64
 """With up to this many clients, their figures are counted for each request."""
@@ -69,24 +68,26 @@ class Reading(Generic[T]):
         self._due = self._now() + max(PAUSE_SECONDS_MIN, TIME_SHARE * (thread_time() - started))
 
 
-@dataclass(slots=True)
 class ClientFigures:
     """The result of one pass over the clients. Sizes are in bytes."""
 
-    input_max: int = 0
-    output_max: int = 0
-    memory: int = 0
-    blocking_keys: tuple[int, int] = (0, 0)
-    """See `Waiting.key_counts`."""
+    def __init__(self, blocking_keys: tuple[int, int] = (0, 0)) -> None:
+        self.input_max = self.output_max = self.memory = 0
+        self.blocking_keys = blocking_keys
+        """See `Waiting.key_counts`."""
 
 
 class Census:
     """Keeps one node's costly figures current."""
 
     def __init__(
-        self, node: Node, clients: ClientTable, waiting: Waiting, eviction: Eviction, interpreter: Interpreter
+        self, node: Node, clients: ClientTable, waiting: Waiting, eviction: Eviction, engine: ScriptEngine
     ) -> None:
         self._now = now = node.now
+        self._store = node.store
+        self._engine = engine
+        self._collected = (-1, 0, 0)
+        """The Lua state's bytes, scripts and functions behind its last full collection."""
         self._sessions = clients.by_id
         self._connected = clients.connected
         self._waiting = waiting
@@ -96,8 +97,9 @@ class Census:
         self.peak_bytes = sum(eviction.data_bytes())
         """The highest `used_bytes` that was seen."""
         self._buffers = Reading(self._measure_buffers, now)
-        self.script_bytes = Reading(interpreter.memory_bytes, now)
-        self.disk_bytes = Reading(node.store.disk_bytes, now)
+        self.script_bytes = Reading(self._measure_scripts, now)
+        self.disk_bytes = Reading(self._measure_disk, now)
+        """The store's size, and the logs' part of it."""
         self._by_section: dict[str, list[Reading[Any]]] = {
             "memory": [self.script_bytes, self._buffers],
             "mako": [self.disk_bytes],
@@ -113,12 +115,13 @@ class Census:
     def used_bytes(self) -> int:
         """Returns INFO's `used_memory`: the present count of the data, plus the buffers at the last reading."""
         used = self._eviction.counted_bytes() + sum(self._buffers.get().values())
-        self.peak_bytes = max(self.peak_bytes, used)
+        self.note_used(used)
         return used
 
-    def unaccounted_bytes(self, accounts: dict[str, int]) -> int:
-        """Returns the resident memory that is in no account, which includes the heap's free space."""
-        return max(0, anonymous_bytes() - sum(accounts.values()))
+    def note_used(self, used: int) -> int:
+        """Returns the highest `used_memory` so far, this one included."""
+        self.peak_bytes = max(self.peak_bytes, used)
+        return self.peak_bytes
 
     def accounts(self) -> dict[str, int]:
         return self._eviction.by_account(self._buffers.get())
@@ -127,7 +130,20 @@ class Census:
         """Only a pass at once finds the messages that many subscribers share."""
         is_at_once, self._is_exact = self._is_exact or len(self._sessions) <= AT_ONCE_MAX, False
         client_bytes = held_bytes(self._connected()) if is_at_once else self._clients.memory
-        return asdict(self._eviction.accounts.buffers(client_bytes))
+        return self._eviction.accounts.buffers(client_bytes)
+
+    def _measure_scripts(self) -> int:
+        """A full collection takes long, and a state that has not changed since the last one has no garbage."""
+        engine = self._engine
+        scripts, functions = len(engine.scripts), engine.libraries.function_count
+        if (engine.interpreter.allocated_bytes(), scripts, functions) != self._collected:
+            self._collected = (engine.interpreter.memory_bytes(), scripts, functions)
+        return self._collected[0]
+
+    def _measure_disk(self) -> tuple[int, int]:
+        store_bytes, journal_bytes = self._store.disk_bytes()
+        table_bytes = self._store.engine.approximate_size(*table_range(b"l")) if self._store.is_open else 0
+        return store_bytes, table_bytes + journal_bytes
 
     def clients(self) -> ClientFigures:
         if len(self._sessions) <= AT_ONCE_MAX:
@@ -147,7 +163,7 @@ class Census:
             yield WAIT
 
     def _count_clients(self) -> Iterator[None]:
-        figures = ClientFigures(blocking_keys=self._waiting.key_counts())
+        figures = ClientFigures(self._waiting.key_counts())
         for session in self._connected():
             figures.input_max = max(figures.input_max, session.connection.parser.held_bytes)
             figures.output_max = max(figures.output_max, session.connection.unsent.size)

@@ -1,6 +1,6 @@
 """The line that CLIENT LIST and CLIENT INFO show for a connection."""
 
-import socket
+from typing import Final
 
 from makoredis.server.acl.control import user_name
 from makoredis.server.lookup.routes import Routes
@@ -10,6 +10,8 @@ from makoredis.server.request.waiting import waiter_of
 from makoredis.server.sessions.connection import WRITABLE, Phase
 from makoredis.server.sessions.session import Session
 from makoredis.server.turn.clock import TurnClock
+
+_DRAINING: Final = Phase.DRAINING
 
 
 def client_type(session: Session) -> str:
@@ -36,59 +38,50 @@ class ClientInfo:
         Args:
             asks: whose request this answers; in Redis its query buffer still holds that request.
         """
+        connection, subscriptions, now = session.connection, session.subscriptions, self.clock.steady
         queued = (session.in_exec or -1) if session.multi is None else len(session.multi.queued)
         own = request_bytes(session.last_command) if session is asks else 0
-        waiting = session.connection.unsent.size
-        fields = {
-            "id": session.id,
-            "addr": session.address,
-            "laddr": session.laddress,
-            "fd": session.connection.fd,
-            "name": session.name.decode("latin-1"),
-            "age": int(self.clock.steady - session.connection.connected_at),
-            "idle": int(self.clock.steady - session.connection.last_active),
-            "flags": self._flags(session),
-            "db": session.database,
-            "sub": len(session.subscriptions.channels),
-            "psub": len(session.subscriptions.patterns),
-            "ssub": len(session.subscriptions.shard_channels),
-            "multi": queued,
-            "qbuf": session.connection.parser.held_bytes + own,
-            "qbuf-free": 0,
-            "argv-mem": sum(len(word) for argv in session.request.commands for word in argv),
-            "multi-mem": multi_bytes(session),
-            "rbs": 0,
-            "rbp": 0,
-            "obl": 0,
-            "oll": len(session.connection.unsent.chunks),
-            "omem": waiting,
-            "tot-mem": session_bytes(session) + own,
-            "events": "rw" if session.connection.events & WRITABLE else "r",
-            "cmd": self.routes.display_name(session.last_command),
-            "user": user_name(session).decode("latin-1"),
-            "redir": session.redirect(),
-            "resp": session.protocol,
-            "lib-name": session.library_name.decode("latin-1"),
-            "lib-ver": session.library_version.decode("latin-1"),
-        }
-        return " ".join(f"{name}={value}" for name, value in fields.items())
+        argument_bytes = sum(len(word) for argv in session.request.commands for word in argv)
+        return (
+            f"id={session.id} addr={session.address} laddr={session.laddress} fd={connection.fd} "
+            f"name={session.name.decode('latin-1')} age={int(now - connection.connected_at)} "
+            f"idle={int(now - connection.last_active)} flags={self._flags(session)} db={session.database} "
+            f"sub={len(subscriptions.channels)} psub={len(subscriptions.patterns)} "
+            f"ssub={len(subscriptions.shard_channels)} multi={queued} qbuf={connection.parser.held_bytes + own} "
+            f"qbuf-free=0 argv-mem={argument_bytes} multi-mem={multi_bytes(session)} rbs=0 rbp=0 obl=0 "
+            f"oll={len(connection.unsent.chunks)} omem={connection.unsent.size} tot-mem={session_bytes(session) + own} "
+            f"events={'rw' if connection.events & WRITABLE else 'r'} "
+            f"cmd={self.routes.display_name(session.last_command)} user={user_name(session).decode('latin-1')} "
+            f"redir={session.redirect()} resp={session.protocol} lib-name={session.library_name.decode('latin-1')} "
+            f"lib-ver={session.library_version.decode('latin-1')}"
+        )
+
+    def lines(self, sessions: list[Session], asks: Session) -> bytes:
+        """Returns the text of CLIENT LIST."""
+        return "\n".join([*[self.line(each, asks) for each in sessions], ""]).encode()
 
     def _flags(self, session: Session) -> str:
         """Redis's letters for what state a connection is in."""
-        tracking = session.tracking
-        flags = {
-            "O": session.is_monitor,
-            "P": session.subscription_count(),
-            "x": session.multi is not None or session.in_exec,
-            "b": waiter_of(session) is not None,
-            "t": tracking is not None,
-            "R": tracking is not None and tracking.is_broken,
-            "B": tracking is not None and tracking.is_broadcast,
-            "d": session.watch_marks and self.transactions.has_dirty_watch(session),
-            "c": session.connection.phase is Phase.DRAINING,
-            "U": session.connection.sock.family == socket.AF_UNIX,
-            "r": session.reads_here,
-            "e": session.no_evict,
-            "T": session.caller.no_touch,
-        }
-        return "".join(letter for letter, is_set in flags.items() if is_set) or "N"
+        tracking, connection = session.tracking, session.connection
+        flags = "O" if session.is_monitor else ""
+        if session.subscription_count() > 0:
+            flags += "P"
+        if session.multi is not None or session.in_exec > 0:
+            flags += "x"
+        if waiter_of(session) is not None:
+            flags += "b"
+        if tracking is not None:
+            flags += "t" + ("R" if tracking.is_broken else "") + ("B" if tracking.is_broadcast else "")
+        if len(session.watch_marks) > 0 and self.transactions.has_dirty_watch(session):
+            flags += "d"
+        if connection.phase is _DRAINING:
+            flags += "c"
+        if connection.is_unix:
+            flags += "U"
+        if session.reads_here:
+            flags += "r"
+        if session.no_evict:
+            flags += "e"
+        if session.caller.no_touch:
+            flags += "T"
+        return flags or "N"

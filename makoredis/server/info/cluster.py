@@ -21,7 +21,6 @@ from makoredis.server.state.topology import (
     shows_cluster,
     sole_master,
 )
-from makoredis.storage.layout import table_range
 from resp.replies import Reply
 
 if TYPE_CHECKING:
@@ -172,8 +171,7 @@ def mako(server: "Server") -> Lines:
     snapshots = node.keepers.of.values()
     receivers, senders = [each.receiver for each in snapshots], [each.sender for each in snapshots]
     transport = node.transport
-    store_bytes, journal_bytes = server.census.disk_bytes.get()
-    table_bytes = node.store.engine.approximate_size(*table_range(b"l")) if node.store.is_open else 0
+    store_bytes, log_bytes = server.census.disk_bytes.get()
     return {
         "consensus_role": "leader" if main.is_leader else "follower",
         "node_id": node.settings.id,
@@ -208,7 +206,7 @@ def mako(server: "Server") -> Lines:
         "damaged_keys": node.verifier.standing.mark_count(),
         "verify_findings": node.verifier.standing.found_count,
         "log_bytes_since_checkpoint": node.keepers.log_bytes(),
-        "log_disk_bytes": table_bytes + journal_bytes,
+        "log_disk_bytes": log_bytes,
         "store_disk_bytes": store_bytes,
         **server.archives.info(),
         **server.standby.info(),

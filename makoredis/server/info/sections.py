@@ -9,14 +9,15 @@ import resource
 import sys
 import time
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING
+from functools import lru_cache
+from typing import TYPE_CHECKING, Final
 
 from makoredis.base.ids import ShardId
 from makoredis.base.latencies import percentile
 from makoredis.search.catalog import is_index_entry
 from makoredis.server.info.cluster import mako, raft, replication
 from makoredis.server.info.shards import Lines
-from makoredis.server.memory.meter import resident_bytes
+from makoredis.server.memory.meter import resident_and_mapped_bytes
 from makoredis.server.memory.policy import STARTUP_BYTES
 from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.wait import Wait
@@ -26,7 +27,15 @@ from makoredis.version import MODULES, VERSION, build_kind
 if TYPE_CHECKING:
     from makoredis.server.server import Server
 
+_BUILD: Final = build_kind()
+_OS: Final = f"{platform.system()} {platform.release()} {platform.machine()}"
+_PYTHON_VERSION: Final = platform.python_version()
+_MODULE_LINES: Final = "\r\nmodule:".join(
+    [f"name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]" for name, version in MODULES.items()]
+)
 
+
+@lru_cache(maxsize=64)
 def human_bytes(size: float) -> str:
     """1536 → `1.50K`, as Redis writes sizes."""
     if size < 1024:
@@ -47,15 +56,15 @@ def _server(server: "Server") -> Lines:
         "redis_build_id": "0",
         "redis_mode": "cluster" if shows_cluster(server.node, server.config) else "standalone",
         "makoredis_version": VERSION,
-        "makoredis_build": build_kind(),
+        "makoredis_build": _BUILD,
         "makoredis_scripts": "plain",
-        "os": f"{platform.system()} {platform.release()} {platform.machine()}",
+        "os": _OS,
         "arch_bits": 64 if sys.maxsize > 2**32 else 32,
         "monotonic_clock": "POSIX clock_gettime",
         "multiplexing_api": "epoll",
         "atomicvar_api": "gil",
         "gcc_version": "0.0.0",
-        "python_version": platform.python_version(),
+        "python_version": _PYTHON_VERSION,
         "process_id": os.getpid(),
         "process_supervised": "systemd" if os.environ.get("NOTIFY_SOCKET") else "no",
         "run_id": server.run_id,
@@ -95,9 +104,10 @@ def _clients(server: "Server") -> Lines:
 
 
 def _memory(server: "Server") -> Lines:
-    accounts, counted = server.census.accounts(), server.eviction.counted_bytes()
-    used, resident = server.census.used_bytes(), resident_bytes()
-    peak = server.census.peak_bytes
+    accounts, (resident, mapped) = server.census.accounts(), resident_and_mapped_bytes()
+    counted, accounted = accounts["keys"] + accounts["values"], sum(accounts.values())
+    used = accounted - accounts["interpreter"]
+    peak, fragmentation = server.census.note_used(used), f"{resident / used:.2f}"
     dataset = used - STARTUP_BYTES
     total = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
     limit = server.config.maxmemory_bytes
@@ -120,12 +130,12 @@ def _memory(server: "Server") -> Lines:
         "maxmemory_human": human_bytes(limit),
         "maxmemory_policy": server.config.table["maxmemory-policy"],
         **{f"mem_account_{name}": size for name, size in accounts.items()},
-        "mem_unaccounted": server.census.unaccounted_bytes(accounts),
+        "mem_unaccounted": max(0, resident - mapped - accounted),  # with the heap's free space
         "maxmemory_writes_refused": int(server.conditions.is_out_of_memory),
         "unpacked_keys_max": server.config.data.unpacked_keys,
         "packed_keys": server.eviction.packer.packed_count(),
         **_cold_values(server),
-        "mem_fragmentation_ratio": f"{resident / used:.2f}",
+        "mem_fragmentation_ratio": fragmentation,
         "mem_allocator": "python",
         "active_defrag_running": 0,
         "lazyfree_pending_objects": 0,
@@ -145,7 +155,7 @@ def _memory(server: "Server") -> Lines:
         "allocator_frag_bytes": 0,
         "allocator_rss_ratio": "1.00",
         "allocator_rss_bytes": 0,
-        "rss_overhead_ratio": f"{resident / used:.2f}",
+        "rss_overhead_ratio": fragmentation,
         "rss_overhead_bytes": resident - used,
         **_script_memory(server),
     }
@@ -321,8 +331,7 @@ def _cpu(server: "Server") -> Lines:
 
 
 def _modules(server: "Server") -> Lines:
-    rest = "api=1,filters=0,usedby=[],using=[],options=[]"
-    return {"module": "\r\nmodule:".join([f"name={name},ver={version},{rest}" for name, version in MODULES.items()])}
+    return {"module": _MODULE_LINES}
 
 
 def _search(server: "Server") -> Lines:
@@ -416,6 +425,12 @@ def section(server: "Server", name: str) -> Lines:
     return _SECTIONS[name][1](server)
 
 
+@lru_cache(maxsize=64)
+def _form(title: str, names: tuple[str, ...]) -> str:
+    """Returns the text of a section with `%s` for each value. Filling it takes a fifth of the time of joining lines."""
+    return "".join([f"# {title}\r\n", *[f"{name.replace('%', '%%')}:%s\r\n" for name in names]])
+
+
 def info_text(server: "Server", names: list[str], session: Client) -> str:
     """The text of INFO for these sections; none = the default ones. Unknown sections are left out."""
     wanted = {section for name in names or ["default"] for section in _GROUPS.get(name, [name])}
@@ -430,6 +445,5 @@ def info_text(server: "Server", names: list[str], session: Client) -> str:
                 fields = keyspace(server, covered_shards(server.node, session))
             else:
                 fields = lines(server)
-            body = "".join(f"{name}:{value}\r\n" for name, value in fields.items())
-            parts.append(f"# {title}\r\n{body}")
+            parts.append(_form(title, tuple(fields)) % tuple(fields.values()))
     return "\r\n".join(parts)

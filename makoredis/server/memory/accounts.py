@@ -13,7 +13,6 @@
 The keyspace counts the first two, and the holders count the others. No account is a remainder.
 """
 
-from makoredis.base.record import record
 from makoredis.cluster.node import Node
 from makoredis.commands.lua.interpreter import Interpreter
 from makoredis.server.notify.tracking import TrackingTable
@@ -23,17 +22,6 @@ TRACKED_KEY_BYTES = 400
 TRACKED_ITEM_BYTES = 130
 REPLY_BYTES = 250
 """What the deduplication table takes for a session, beside its reply."""
-
-
-@record
-class Buffers:
-    """All accounts but the data's and the interpreter's, in bytes."""
-
-    log: int
-    storage: int
-    clients: int
-    in_flight: int
-    scripts: int
 
 
 class MemoryAccounts:
@@ -51,17 +39,17 @@ class MemoryAccounts:
             if session.wait.reason is None:
                 session.forget_arguments()
 
-    def buffers(self, client_bytes: int) -> Buffers:
-        """Takes what the sessions hold, which the census counts."""
+    def buffers(self, client_bytes: int) -> dict[str, int]:
+        """Returns all accounts but the data's and the interpreter's. Takes what the sessions hold from the census."""
         node = self._node
         tracked = TRACKED_KEY_BYTES * len(self._tracking.keys) + TRACKED_ITEM_BYTES * self._tracking.item_count
-        return Buffers(
-            log=node.keepers.history_bytes() + self._kept_reply_bytes(),
-            storage=node.disk.queued_bytes + (node.store.engine.memory_bytes() if node.store.is_open else 0),
-            clients=client_bytes + tracked,
-            in_flight=node.long_values.transport_bytes(),
-            scripts=self._interpreter.allocated_bytes(),
-        )
+        return {
+            "log": node.keepers.history_bytes() + self._kept_reply_bytes(),
+            "storage": node.disk.queued_bytes + (node.store.engine.memory_bytes() if node.store.is_open else 0),
+            "clients": client_bytes + tracked,
+            "in_flight": node.long_values.transport_bytes(),
+            "scripts": self._interpreter.allocated_bytes(),
+        }
 
     def _kept_reply_bytes(self) -> int:
         tables = [each.state().requests for each in self._node.keepers.checkpointers()]

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from itertools import chain
 from operator import itemgetter
 from time import thread_time
+from typing import Final
 
 from makoredis.base import console
 from makoredis.server.config.config import Config
@@ -20,7 +21,7 @@ from makoredis.server.sessions.session import Session
 from makoredis.server.state.reply_limit import ReplyLimit
 from resp.parser import ARGUMENT_OVERHEAD_BYTES
 
-SESSION_BYTES = 4096
+SESSION_BYTES: Final = 4096
 """Of an idle connection."""
 TLS_BYTES = 20 << 10
 COMMAND_BYTES = 96
@@ -40,7 +41,7 @@ def commands_bytes(commands: list[list[bytes]]) -> int:
 
 
 def multi_bytes(session: Session) -> int:
-    return commands_bytes([argv for _, argv in session.queued()])
+    return 0 if session.multi is None else commands_bytes([argv for _, argv in session.multi.queued])
 
 
 def output_bytes(session: Session) -> int:

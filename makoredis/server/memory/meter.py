@@ -1,6 +1,7 @@
 """Reads the resident size of the process, and returns free pages to the kernel."""
 
 import ctypes
+import os
 import resource
 from pathlib import Path
 
@@ -48,15 +49,30 @@ class TimeShare:
         self._saved_seconds -= seconds
 
 
+def resident_and_mapped_bytes() -> tuple[int, int]:
+    """Returns the resident bytes of this process, and how many of them are pages of files."""
+    fields = read_proc("/proc/self/statm").split()
+    return int(fields[1]) * PAGE_BYTES, int(fields[2]) * PAGE_BYTES
+
+
+def read_proc(path: str) -> bytes:
+    """Reads a short file of /proc with three system calls, where `open` makes seven. Raises: OSError."""
+    fd = os.open(path, os.O_RDONLY)
+    try:
+        return os.read(fd, 256)
+    finally:
+        os.close(fd)
+
+
 def anonymous_bytes() -> int:
     """The resident bytes that are no pages of files."""
-    return resident_bytes() - mapped_bytes()
+    resident, mapped = resident_and_mapped_bytes()
+    return resident - mapped
 
 
 def resident_bytes() -> int:
     """Resident bytes of this process."""
-    with open("/proc/self/statm", "rb") as file:
-        return int(file.read().split()[1]) * PAGE_BYTES
+    return resident_and_mapped_bytes()[0]
 
 
 def release_free_pages() -> None:
@@ -75,8 +91,7 @@ def use_one_arena() -> None:
 
 def mapped_bytes() -> int:
     """The part of the resident bytes that are pages of files."""
-    with open("/proc/self/statm", "rb") as file:
-        return int(file.read().split()[2]) * PAGE_BYTES
+    return resident_and_mapped_bytes()[1]
 
 
 def release_mapped_pages(directory: Path) -> None:

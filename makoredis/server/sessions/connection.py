@@ -60,6 +60,7 @@ class Connection:
         self.sock = sock
         self.fd = sock.fileno()
         self._bare_fd = bare_fd(sock)
+        self.is_unix: bool = sock.family == socket.AF_UNIX
         self.phase = phase
         self.peer = SENDING
         self.input = Input.READ

@@ -1,23 +1,20 @@
 """What a request touches, for permissions: keys with how they are used, and channels."""
 
 from collections.abc import Iterator, Sequence
+from typing import Final
 
-from makoredis.commands.table import CommandRow
+from makoredis.commands.table import CommandRow, KeySpec
 from makoredis.server.users.selector import READ, WRITE
 
-_ACCESS = {"ACCESS": READ, "INSERT": WRITE, "UPDATE": WRITE, "DELETE": WRITE}
+_ACCESS: Final = {"ACCESS": READ, "INSERT": WRITE, "UPDATE": WRITE, "DELETE": WRITE, "NOT_KEY": -1}
 
 
-def keys_of(row: CommandRow, argv: Sequence[bytes]) -> list[tuple[int, int]]:
-    """Positions of the keys among the arguments, each with what is done to it: READ, WRITE, both or neither."""
-    found = []
-    for at, spec in row.key_positions(argv):
-        if "NOT_KEY" not in spec.flags:
-            access = 0
-            for flag in spec.flags:
-                access |= _ACCESS.get(flag, 0)
-            found.append((at, access))
-    return found
+def access_of(spec: KeySpec) -> int:
+    """Returns what is done to the keys that a rule finds: READ, WRITE, both or neither; -1 if they are no keys."""
+    access = 0
+    for flag in spec.flags:
+        access |= _ACCESS.get(flag, 0)
+    return access
 
 
 _CHANNELS = {

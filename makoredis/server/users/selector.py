@@ -5,14 +5,17 @@ only `+@all` sets. They are shown by the rules that were given since the last `+
 category only the last one.
 """
 
-from dataclasses import dataclass, field
+from typing import Final
+
+from mypy_extensions import mypyc_attr
 
 from makoredis.base.errors import printable
 from makoredis.commands.glob import Matcher, matcher
 from makoredis.commands.table import TABLE, CommandRow
 from makoredis.server.users.categories import ALL_CATEGORIES, categories_of
 
-READ, WRITE = 1, 2
+READ: Final = 1
+WRITE: Final = 2
 _PREFIXES = {READ: b"%R~", WRITE: b"%W~", READ | WRITE: b"~"}
 _ACCESS = {b"": READ | WRITE, b"%R": READ, b"%W": WRITE, b"%RW": READ | WRITE, b"%WR": READ | WRITE}
 """By what stands before the `~` of a key pattern."""
@@ -35,7 +38,7 @@ class BadRule(Exception):
     """A rule that cannot be applied; the message is Redis's."""
 
 
-BIT: dict[str, int] = {name: 1 << number for number, name in enumerate(sorted(TABLE))}
+BIT: Final[dict[str, int]] = {name: 1 << number for number, name in enumerate(sorted(TABLE))}
 ALL = (1 << (len(BIT) + 1)) - 1
 FUTURE = 1 << len(BIT)
 CONTAINERS = frozenset(name.split("|")[0] for name in BIT if "|" in name)
@@ -55,20 +58,37 @@ def has_spaces(text: bytes) -> bool:
     return any(byte in b" \t\n\r\v\f\0" for byte in text)
 
 
-@dataclass(slots=True, kw_only=True)
+@mypyc_attr(serializable=True)
+class KeyPattern:
+    """A pattern of keys, and what is granted on them: READ or WRITE or both."""
+
+    def __init__(self, pattern: bytes, access: int) -> None:
+        self.pattern = pattern
+        self.access = access
+        self._prefix = pattern[:-1]
+        self._is_prefix = pattern.endswith(b"*") and not any(byte in b"*?[\\" for byte in self._prefix)
+        self._matcher = matcher(pattern)
+
+    def allows(self, key: bytes, access: int) -> bool:
+        if self.access & access != access:
+            return False
+        return key.startswith(self._prefix) if self._is_prefix else bool(self._matcher(key))
+
+
+@mypyc_attr(serializable=True)
 class Selector:
     """Permissions on commands, keys and channels."""
 
-    commands: int = 0
-    first_arguments: dict[str, set[str]] = field(default_factory=dict)
-    """By command that is not allowed as a whole, the first arguments with which it is, in lower case."""
-    rules: list[str] = field(default_factory=list)
-    """Of commands and categories, since all or none were allowed."""
-    allows_all_keys: bool = False
-    keys: dict[bytes, tuple[int, Matcher]] = field(default_factory=dict)
-    """By pattern, READ or WRITE or both."""
-    allows_all_channels: bool = False
-    channels: dict[bytes, Matcher] = field(default_factory=dict)
+    def __init__(self, *, allows_all_channels: bool = False) -> None:
+        self.commands = 0
+        self.first_arguments: dict[str, set[str]] = {}
+        """By command that is not allowed as a whole, the first arguments with which it is, in lower case."""
+        self.rules: list[str] = []
+        """Of commands and categories, since all or none were allowed."""
+        self.allows_all_keys = False
+        self.keys: dict[bytes, KeyPattern] = {}
+        self.allows_all_channels = allows_all_channels
+        self.channels: dict[bytes, Matcher] = {}
 
     def is_unrestricted(self) -> bool:
         """Whether it allows everything there is and will be."""
@@ -109,7 +129,7 @@ class Selector:
         if access is None or has_spaces(pattern):
             raise BadRule(SYNTAX)
         before = self.keys.get(pattern)
-        self.keys[pattern] = (access | (before[0] if before else 0), matcher(pattern))
+        self.keys[pattern] = KeyPattern(pattern, access | (before.access if before else 0))
 
     def _add_channel(self, pattern: bytes) -> None:
         if self.allows_all_channels:
@@ -167,20 +187,20 @@ class Selector:
         """Whether a key may be read or written; with no access (EXISTS) any permission on it will do."""
         if self.allows_all_keys:
             return True
-        return any(granted & access == access and matches(key) for granted, matches in self.keys.values())
+        return any(each.allows(key, access) for each in self.keys.values())
 
     def allows_every_key(self, access: int) -> bool:
         """Whether all keys may be read or written."""
         granted = self.keys.get(b"*")
-        return self.allows_all_keys or (granted is not None and granted[0] & access == access)
+        return self.allows_all_keys or (granted is not None and granted.access & access == access)
 
     def allows_prefix(self, prefix: bytes, access: int) -> bool:
         """Whether all keys that begin so may be read or written."""
         if self.allows_all_keys:
             return True
         return any(
-            granted & access == access and pattern.endswith(b"*") and matches(prefix) and matches(prefix + b"\0")
-            for pattern, (granted, matches) in self.keys.items()
+            each.pattern.endswith(b"*") and each.allows(prefix, access) and each.allows(prefix + b"\0", access)
+            for each in self.keys.values()
         )
 
     def allows_channel(self, channel: bytes, *, is_pattern: bool) -> bool:
@@ -202,7 +222,7 @@ class Selector:
     def describe_keys(self) -> bytes:
         if self.allows_all_keys:
             return b"~*"
-        return b" ".join(_PREFIXES[access] + pattern for pattern, (access, _) in self.keys.items())
+        return b" ".join(_PREFIXES[each.access] + each.pattern for each in self.keys.values())
 
     def describe_channels(self) -> bytes:
         return b"&*" if self.allows_all_channels else b" ".join(b"&" + channel for channel in self.channels)

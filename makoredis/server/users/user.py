@@ -5,9 +5,11 @@ import hmac
 from contextlib import suppress
 from enum import IntEnum
 
+from mypy_extensions import mypyc_attr
+
 from makoredis.base.errors import printable
 from makoredis.commands.table import CommandRow
-from makoredis.server.users.arguments import channels_of, keys_of, sort_options_by_other_keys
+from makoredis.server.users.arguments import access_of, channels_of, sort_options_by_other_keys
 from makoredis.server.users.selector import READ, WRITE, BadRule, Selector
 
 DEFAULT = b"default"
@@ -39,6 +41,7 @@ def hashed_rule(rule: bytes) -> bytes:
     return (b"#" if rule[:1] == b">" else b"!") + hash_of(rule[1:])
 
 
+@mypyc_attr(serializable=True)
 class User:
     """One user. `selectors[0]` is the user's own, the others are alternatives to it."""
 
@@ -198,10 +201,11 @@ def _check(selector: Selector, row: CommandRow, argv: list[bytes]) -> tuple[Deni
     if not selector.allows_command(row, argv):
         return Denied.COMMAND, 0
     if not selector.allows_all_keys:
-        for at, access in keys_of(row, argv):
-            if not selector.allows_key(argv[at], access):
+        for at, spec in row.key_positions(argv):
+            access = access_of(spec)
+            if access >= 0 and not selector.allows_key(argv[at], access):
                 return Denied.KEY, at
-    if not selector.allows_all_channels:
+    if not selector.allows_all_channels and row.group == "pubsub":
         positions, is_pattern = channels_of(row, argv)
         for at in positions:
             if not selector.allows_channel(argv[at], is_pattern=is_pattern):

@@ -2,13 +2,14 @@
 
 import re
 
-from makoredis.server.info import census
+from makoredis.server.info import census, sections
 from makoredis.server.info.sections import info_text
+from makoredis.server.memory.meter import anonymous_bytes
 from tests.unit.server.clients import Client
 
 
-def field(server, name, *sections):
-    text = info_text(server, list(sections), next(iter(server.by_id.values())))
+def field(server, name, *names):
+    text = info_text(server, list(names), next(iter(server.by_id.values())))
     return int(re.search(rf"^{name}:(\d+)", text, re.MULTILINE)[1])
 
 
@@ -36,8 +37,8 @@ def test_used_memory_follows_the_data_between_readings(server, monkeypatch):
 
 
 def test_the_accounts_add_up(server, monkeypatch):
-    resident = census.anonymous_bytes() + (2 << 30)  # what earlier tests have left counts as the interpreter's
-    monkeypatch.setattr(census, "anonymous_bytes", lambda: resident)
+    resident = anonymous_bytes() + (2 << 30)  # what earlier tests have left counts as the interpreter's
+    monkeypatch.setattr(sections, "resident_and_mapped_bytes", lambda: (resident + 5, 5))
     info = Client(server).say("INFO memory")
     sizes = {name: int(size) for name, size in re.findall(rb"mem_(account_\w+|unaccounted):(\d+)", info)}
     assert sum(sizes.values()) == resident
@@ -57,3 +58,18 @@ def test_a_reading_is_repeated_only_while_it_is_wanted():
     now[0] += census.WANTED_SECONDS + 1
     reading.keep_current()
     assert reading.get() == 2
+
+
+def test_the_scripts_memory_follows_a_load_and_a_flush(server):
+    client = Client(server)
+    before = field(server, "used_memory_lua", "memory")
+    client.ask([b"SCRIPT", b"LOAD", b"return '%b'" % (b"x" * 100_000)])
+    assert field(server, "used_memory_lua", "memory") > before + 90_000
+    client.say("SCRIPT FLUSH")
+    assert field(server, "used_memory_lua", "memory") < before + 10_000
+
+
+def test_a_percent_sign_in_an_error_code_is_shown(server):
+    client = Client(server)
+    client.ask([b"EVAL", b"return {err='A%s%d failed'}", b"0"])
+    assert b"errorstat_A%s%d:count=1" in client.say("INFO errorstats")
