@@ -159,6 +159,21 @@ def test_what_is_no_data_never_counts(client: Client) -> None:
     assert counted(client) == client.info("memory")["mem_account_keys"] == empty == 1 << 20 and client.set("key", 1)
 
 
+def test_keys_that_are_written_outlast_those_that_are_read(client: Client) -> None:
+    limit(client, "allkeys-lrm")
+    client.mset({f"{name}:{number}": 0 for name in ("read", "written") for number in range(20)})
+    for round in range(60):
+        pipeline = client.pipeline(transaction=False)
+        for number in range(20):
+            pipeline.get(f"read:{number}").incr(f"written:{number}")
+        for number in range(50):
+            pipeline.set(f"new:{round}:{number}", "x" * 300)
+        pipeline.execute()
+    assert evicted_keys(client) > 1000
+    assert len(client.keys("read:*")) <= 5
+    assert client.mget([f"written:{number}" for number in range(20)]).count(b"60") >= 15
+
+
 def test_it_is_announced(client: Client) -> None:
     client.config_set("notify-keyspace-events", "Ee")
     subscriber = client.pubsub(ignore_subscribe_messages=True)
