@@ -8,13 +8,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from functools import partial
+from importlib import import_module
 from pathlib import Path
 
-from makoredis.admin.damage import salvage
 from makoredis.admin.damage.self_repair import DAMAGE_VARIABLE, SelfRepair, restart
-from makoredis.admin.from_redis import follow, rdb_tool
 from makoredis.admin.peers.calls import Stopped
-from makoredis.admin.start import demo, examples, workers
+from makoredis.admin.start import workers
 from makoredis.admin.start.check_config import describe
 from makoredis.admin.start.data_path import (
     directory_in_use,
@@ -91,14 +90,23 @@ class _Start:
         return Joiner(self.options, self.file, self.node)
 
 
+_TOOLS = {
+    "demo": "makoredis.admin.start.demo",
+    "example": "makoredis.admin.start.examples",
+    "export": "makoredis.admin.from_redis.rdb_tool",
+    "follow": "makoredis.admin.from_redis.follow",
+    "import": "makoredis.admin.from_redis.rdb_tool",
+    "salvage": "makoredis.admin.damage.salvage",
+}
+"""The module of each subcommand. It is imported only for that, which saves a server memory."""
+
+
 def main(arguments: list[str] | None = None) -> int:
     """Runs what the command line says. Returns the exit status."""
     words = sys.argv[1:] if arguments is None else arguments
-    if words[:1] in (["import"], ["export"]):
-        return rdb_tool.main(words)
-    tools = {"example": examples.main, "salvage": salvage.main, "demo": demo.main, "follow": follow.main}
-    if words and words[0] in tools:
-        return tools[words[0]](words[1:])
+    if words and words[0] in _TOOLS:
+        status: int = import_module(_TOOLS[words[0]]).main(words if words[0] in ("import", "export") else words[1:])
+        return status
     # As redis-server: whoever closes the terminal stops nothing by it.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     zero_unreadable_pages()

@@ -7,17 +7,19 @@ import re
 from collections.abc import Iterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO
+from typing import TYPE_CHECKING, BinaryIO
 
 from makoredis.admin.common.wire import READ_BYTES, Address, Failed
-from makoredis.admin.from_redis.rdb_import import Contents
-from makoredis.admin.from_redis.replay import Replay
 from makoredis.base import console
 from makoredis.commands.table import TABLE
 from makoredis.data.rdb.file import HEAD_BYTES, MAGICS
 from makoredis.server.transfer.redis_files import OUTDATED, RedisFiles
 from resp.inline import split_words
 from resp.parser import Request
+
+if TYPE_CHECKING:
+    from makoredis.admin.from_redis.rdb_import import Contents
+    from makoredis.admin.from_redis.replay import Replay
 
 _BASE, _INCREMENT, _HISTORY = b"b", b"i", b"h"
 _COMMENT = b"#"
@@ -61,11 +63,13 @@ def begins_as_rdb(path: Path) -> bool:
 
 def replay_parts(
     address: Address, parts: list[Path], renamed: Mapping[str, str], *, may_be_truncated: bool
-) -> tuple[Contents | None, int]:
+) -> "tuple[Contents | None, int]":
     """Fills an empty server. Returns what the RDB part held, and the number of commands.
 
     Raises: Failed, Refused, OSError.
     """
+    from makoredis.admin.from_redis.replay import Replay  # every start imports this module, and few need the loader
+
     replay, base = Replay(address, "Redis"), None
     for part in parts:
         start = 0
@@ -81,7 +85,7 @@ def replay_parts(
     return base, replay.writes
 
 
-def replay_commands(replay: Replay, path: Path, start: int, renamed: Mapping[str, str]) -> bool:
+def replay_commands(replay: "Replay", path: Path, start: int, renamed: Mapping[str, str]) -> bool:
     """Applies the commands from a position on. Returns whether the file ends with a whole command or transaction.
 
     Args:

@@ -14,9 +14,9 @@ from typing import Any
 import trio
 
 from makoredis.admin.common.wire import Address
-from makoredis.admin.from_redis.replay import UNLIMITED
 from makoredis.base.loop_clock import UptimeClock
 from makoredis.cluster.settings import NodeSettings
+from makoredis.cluster.state.budget import UNLIMITED
 from makoredis.data.values.cuckoo_filter import SUB_FILTERS_MAX
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import PARAMETERS, ParameterTable

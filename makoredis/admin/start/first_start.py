@@ -15,11 +15,11 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, closing, suppress
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from makoredis.admin.common.wire import Address, Failed, Refused
 from makoredis.admin.from_redis.append_only import parts_of, replay_parts
 from makoredis.admin.from_redis.private_server import Start, free_stopped_servers, private_server
-from makoredis.admin.from_redis.rdb_import import Contents, import_contents
 from makoredis.admin.start.data_path import is_beside_redis_files
 from makoredis.base import console
 from makoredis.base.config import DEFAULT_DIRECTORY
@@ -39,6 +39,9 @@ from makoredis.server.transfer.redis_files import (
 )
 from makoredis.storage.directory import MEMBER_FILE, DataDirectory, Identity, has_data, worker_directories
 from makoredis.storage.layout import FORMAT_VERSION
+
+if TYPE_CHECKING:
+    from makoredis.admin.from_redis.rdb_import import Contents
 
 REDIS_SAVE_POINTS = "3600 1 300 100 60 10000"
 STAGING = "loading"
@@ -196,6 +199,8 @@ def _load(
     is_append_only: bool,
 ) -> str:
     """Returns what was loaded. Raises: Failed, Refused, OSError, Fatal."""
+    from makoredis.admin.from_redis.rdb_import import import_contents  # few starts need the loader
+
     data = Path(config.directory)
     staging = data / STAGING
     identity = Identity(FORMAT_VERSION, settings.cluster, settings.id, time.time_ns() // 1_000_000)
@@ -223,7 +228,7 @@ def _replay(config: Config, address: Address, parts: list[Path]) -> str:
     return f"{'no keys' if base is None else _described(base)} and {writes:,} later commands"
 
 
-def _described(contents: Contents) -> str:
+def _described(contents: "Contents") -> str:
     if contents.left_out:
         raise Failed(f"{contents.left_out:,} indexes or dictionaries cannot be created in makoredis")
     return f"{contents.keys:,} keys"
