@@ -20,8 +20,9 @@ class Census:
         self._counts: dict[int, tuple[int, int]] = {}
         self.since_ms = 0
         """A key without a known use counts as used then: when the shard was loaded, or began to be led here."""
-        self.led_ms = 0
-        """About the present time while the shard is led here, and otherwise 0."""
+        self.now_ms = 0
+        self.is_led = False
+        """The time of the last tick (0 while the shard is loaded), and whether the shard was led here then."""
         self.due_ms = _NEVER
         self.due_id = -1
         """No database has anything due before `due_ms`, and this one had then; -1: nothing is scheduled."""

@@ -51,12 +51,12 @@ from makoredis.data.values.scan_dict import ScanDict
 SLOT_KEYS_MAX: Final = 1024
 COUNTED_USES_MAX: Final = 1 << 16
 """The count has the uses of at most this many keys. The others rest, or have theirs in the compact table."""
-WAKING_READS: Final = 16
-"""One in this many reads of resting keys wakes its key. So a hot key soon wakes, and a pass over all keys wakes few."""
+WAKING_USES: Final = 16
+"""One in this many reads or overwrites of resting keys wakes its key. So a hot key soon wakes, and a pass wakes few."""
 _NO_DEADLINES: Final = Deadlines()
 """The same as `NO_ENTRIES`."""
 _DATABASE_SLOTS: Final = (
-    "_census", "_expires", "_is_counted", "_last_key", "_last_value", "_resting", "_resting_reads", "_schedule",
+    "_census", "_expires", "_is_counted", "_last_key", "_last_value", "_resting", "_resting_uses", "_schedule",
     "_size", "_slots", "_tag", "_tag_slot", "cold", "cold_bytes", "cold_count", "cold_size_max", "dictionary",
     "disposal", "hash_deadlines", "id", "listing", "marked", "notes_uses", "order", "tally", "uses",
 )  # fmt: skip
@@ -76,7 +76,7 @@ class Database:
         self._expires = KeyDeadlines()
         self._resting: RestingKeys | None = None
         """None until `begin_packing`, and again after the last key has gone."""
-        self._resting_reads = 0
+        self._resting_uses = 0
         self.dictionary = b""
         """The one that a checkpoint has kept, for `begin_packing`."""
         self.hash_deadlines = _NO_DEADLINES
@@ -170,8 +170,8 @@ class Database:
         resting = self._resting
         value = self.get(key) if resting is None or self.uses.rng is not None else self._awake(key)
         if value is None and resting is not None and len(record := self._record(key)) > 0:
-            self._resting_reads += 1
-            if self._resting_reads % WAKING_READS != 0:
+            self._resting_uses += 1
+            if self._resting_uses % WAKING_USES != 0:
                 if is_use and self.notes_uses:
                     resting.table.set_use_of_found(field_of(self.uses.at(now_ms)))
                 return resting.copy_of(record)
@@ -295,6 +295,33 @@ class Database:
             self.schedule_fields(key, value.deadlines.next() or 0)
         return old
 
+    def overwrite_resting(self, key: bytes, value: bytes, deadline_ms: int) -> tuple[Value | None, int]:
+        """Gives a resting key a string and a deadline (below 0: the one it has) in its page, and returns the old ones.
+
+        That takes half the time of waking it and packing it again. Returns no value if `put` has to be used instead.
+        """
+        resting = self._resting
+        if resting is None or resting.table.count == 0:
+            return None, 0
+        number = slot_of(key)
+        if value_in(self._slots[number], key) is not None or len(record := resting.table.find(number, key)) == 0:
+            return None, 0
+        self._resting_uses += 1
+        if self._resting_uses % WAKING_USES == 0:
+            return None, 0
+        old_ms, census = int(deadline_at(record, 0)), self._census
+        new_ms = old_ms if deadline_ms < 0 else deadline_ms
+        use = self.uses.of_overwritten(key, record, 0 if census is None else census.now_ms)
+        if not resting.overwrite_found(key, record, value, new_ms, field_of(use)):
+            return None, 0
+        old = resting.value_of(record)
+        self.uses.recent.pop(key, None)
+        self.tally.remove(key, old)
+        self.tally.add(key, value)
+        self._report_change()
+        self._report_due(new_ms or None)
+        return old, old_ms
+
     def put_cold(self, key: bytes, marker: Cold) -> Content | None:
         """The same for a marker. The key's row must have the value."""
         self.cold_count += 1
@@ -322,8 +349,8 @@ class Database:
         if old is None:
             self._count_new(number, key)
             census = self._census
-            if census is not None and census.led_ms != 0 and key not in self.uses.recent:  # as by a slot migration
-                self.note_any_use(key, census.led_ms)
+            if census is not None and census.is_led and key not in self.uses.recent:  # as by a slot migration
+                self.note_any_use(key, census.now_ms)
         else:
             self._dispose(key, old)
         return old

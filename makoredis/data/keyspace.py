@@ -173,9 +173,9 @@ class Keyspace:
         """Returns the databases that pack keys."""
         return [self.by_id[id] for id in sorted(self._census.packing)]
 
-    def saved_bytes(self) -> int:
-        """Returns by how much packing lowers the account of the keys."""
-        with_droppable = not self.config.drops_values
+    def saved_bytes(self, as_if_cold: bool = False) -> int:
+        """Returns by how much packing lowers the account of the keys, or would if values were dropped."""
+        with_droppable = not (as_if_cold or self.config.drops_values)
         return sum([self.by_id[id].saved_bytes(with_droppable) for id in self._census.packing])
 
     def begin_packing(self) -> None:
@@ -253,15 +253,15 @@ class Keyspace:
     def note_time(self, now_ms: int, is_led: bool) -> None:
         """To be called at each tick. It dates the keys whose uses no command notes."""
         census = self._census
-        if census.since_ms == 0 or (is_led and census.led_ms == 0):  # a new leader has not seen its predecessor's reads
+        if census.since_ms == 0 or (is_led and not census.is_led):  # a new leader has not seen its predecessor's reads
             census.since_ms = now_ms
-        census.led_ms = now_ms if is_led else 0
+        census.now_ms, census.is_led = now_ms, is_led
 
     def shift_uses(self, step_ms: int) -> None:
         """Moves all past uses with a step of the wall clock, so that idle times stay as they are."""
         census = self._census
         census.since_ms += step_ms if census.since_ms else 0
-        census.led_ms += step_ms if census.led_ms else 0
+        census.now_ms += step_ms if census.now_ms else 0
         for database in self.distinct():
             database.uses.shift(step_ms)
 

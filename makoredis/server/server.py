@@ -330,7 +330,7 @@ class Server(Stages):
         """Applies the parameters. What the server has allocated since the data was loaded does not count as data."""
         config = self.config
         self._address = OwnAddress(self.node, config.table.values)
-        self._hooks = make_hooks(config, self.node, self.listeners, self._address)
+        self._hooks = make_hooks(config, self.node, self.listeners, self._address, self.eviction.check_cold_values)
         config.name_unused(config.stated)
         self.memory.leave_out_since(loaded_bytes)
         self.config_changed()

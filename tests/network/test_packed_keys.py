@@ -1,5 +1,6 @@
 """A node with more small keys than `unpacked-keys` packs the others, within `maxmemory` and across a restart."""
 
+import re
 import time
 from contextlib import closing
 
@@ -98,6 +99,19 @@ def test_large_writes_in_a_row_are_refused_once_one_has_exceeded_the_limit(new_s
             client.mset(batch)
     client.delete(*names(range(2100)))
     assert client.dbsize() > 7000 and counted(client) <= LIMIT
+
+
+def test_cold_values_are_refused_where_they_would_evict_packed_keys(new_server):
+    parameters = FEW | {"maxmemory": LIMIT, "maxmemory-policy": "allkeys-lru"}
+    client = new_server(parameters=parameters).start().client()
+    write(client, range(16_000))
+    wait_for(lambda: counted(client) <= LIMIT, "the node is within its limit")
+    size = client.dbsize()
+    with pytest.raises(redis.ResponseError, match="raise maxmemory to at least") as refusal:
+        client.config_set("cold-values", "yes")
+    assert client.config_get("cold-values") == {"cold-values": "no"}
+    client.config_set("maxmemory", re.search(r"\d+mb", str(refusal.value))[0], "cold-values", "yes")
+    assert len(read_all(client, 16_000)) == client.dbsize() == size
 
 
 def test_a_backup_of_a_full_node_fits_into_the_same_limit(new_server, tmp_path):

@@ -12,6 +12,8 @@ from mypy_extensions import i64
 
 BODY_BYTES_MIN: Final = 40
 """A frame's own 5 bytes leave no gain on shorter bodies."""
+_RANDOM_REPEATS_MAX: Final = 5
+"""Among 40 bytes, random ones repeat about 3 times, Base64 10 times, and text 18 times."""
 SAMPLE_COUNT = 1000
 SAMPLE_BYTES_MAX: Final = 512
 DICTIONARY_BYTES: Final = 16 << 10
@@ -31,6 +33,24 @@ def expanded_bytes(data: bytes, at: i64) -> i64:
     if descriptor != _LONG_FRAME:
         raise ValueError("a compressed value has an unknown header")
     return 256 + (i64(data[at + 2]) << 8 | low)
+
+
+def _looks_random(body: bytes) -> bool:
+    """Returns whether hardly any of `BODY_BYTES_MIN` evenly spread bytes are equal, as in encrypted or compressed data.
+
+    That takes a tenth of the time that zstd needs to gain nothing.
+    """
+    seen: list[int] = [0, 0, 0, 0, 0, 0, 0, 0]
+    repeats: i64 = 0
+    step = i64(len(body)) // BODY_BYTES_MIN
+    for number in range(i64(BODY_BYTES_MIN)):
+        byte = i64(body[number * step])
+        bits, bit = i64(seen[byte >> 5]), i64(1) << (byte & 31)
+        repeats += 1 if bits & bit else 0
+        if repeats > _RANDOM_REPEATS_MAX:
+            return False
+        seen[byte >> 5] = bits | bit
+    return True
 
 
 def _zstd() -> Any:
@@ -61,6 +81,9 @@ class Compressor:
     def compress(self, body: bytes) -> bytes:
         """Returns the compressed body, or nothing if that does not save an eighth."""
         if len(body) < BODY_BYTES_MIN:
+            return b""
+        if _looks_random(body):
+            self.note_sizes(len(body), len(body))
             return b""
         if self._compress is None:
             self._sample(body)

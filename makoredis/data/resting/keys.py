@@ -184,13 +184,26 @@ class RestingKeys:
             tag, payload = tag | IS_COMPRESSED, compressed
         return new_record(tag, key, prefix + payload, deadline_ms, use)
 
+    def overwrite_found(self, key: bytes, old: bytes, value: bytes, deadline_ms: int, use: int) -> bool:
+        """Replaces the record that the table has just found by one of a string. Returns False if that cannot rest."""
+        record = self._record_of(key, value, deadline_ms, use, len(self.compressor.dictionary) > 0)
+        if len(record) == 0 or not self.table.replace_found(record):
+            return False
+        self._count(_saving_of(old), -1)
+        self._count(_saving_of(record), 1)
+        return True
+
     def wake_found(self, key: bytes, record: bytes) -> Value:
         """Takes the record that the table has just found out of its page, and returns its value."""
-        value = records.decode(record, self.compressor, False)
+        value = self.value_of(record)
         saving = self._woken.savings[key] = _saving_of(record)
         self.woken_bytes += saving >> _SAVING_SHIFT
         self.table.remove_found()
         return value
+
+    def value_of(self, record: bytes) -> Value:
+        """Returns the value of a record that is in no page any more."""
+        return records.decode(record, self.compressor, False)
 
     def copy_of(self, record: bytes) -> Value:
         return records.decode(record, self.compressor, True)

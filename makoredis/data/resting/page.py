@@ -191,6 +191,15 @@ def without(page: bytes, entry: i64, start: i64) -> bytes:
     return _with_head(rest) if deadline_at(page, start) == earliest_of(page) else rest
 
 
+def replaced(page: bytes, entry: i64, start: i64, record: bytes) -> bytes:
+    """Returns a page with another record for the key of an entry."""
+    size: i64 = len(record)
+    end = start + length_at(page, entry)
+    high, low = BYTE[i64(page[entry + 1]) & 0xF8 | size >> 8], BYTE[size & 255]
+    new = b"%b%b%b%b%b%b" % (page[: entry + 1], high, low, page[entry + ENTRY_BYTES : start], record, page[end:])
+    return new if deadline_at(page, start) == deadline_at(record, 0) else _with_head(new)
+
+
 def with_use(page: bytes, start: i64, use: i64) -> bytes:
     return b"%b%b%b" % (page[: start + _USE_AT], _number_bytes(use), page[start + _DEADLINE_AT :])
 

@@ -85,6 +85,18 @@ class PageTable:
     def set_use_of_found(self, use: int) -> None:
         self._slot.pages[self._at] = pages.with_use(self._slot.pages[self._at], self._start, use)
 
+    def replace_found(self, record: bytes) -> bool:
+        """Returns False, and changes nothing, if the page would have to be split."""
+        slot, at = self._slot, self._at
+        page = slot.pages[at]
+        growth = len(record) - int(pages.length_at(page, self._entry))
+        if growth > 0 and _is_full(page[0] - 1, len(page) + growth):
+            return False
+        self._put(self._number, slot, at, pages.replaced(page, self._entry, self._start, record))
+        self._count(slot, page[self._start], -1)
+        self._count(slot, record[0], 1)
+        return True
+
     def remove_found(self) -> None:
         number, slot, at = self._number, self._slot, self._at
         page = slot.pages[at]

@@ -23,6 +23,7 @@ from makoredis.data.eviction import POLICIES, Order, Policy, evictable_count, ty
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.sizes import KEY_BYTES
 from makoredis.server.config.config import Config
+from makoredis.server.config.parameters import BadValue
 from makoredis.server.memory.accounts import MemoryAccounts
 from makoredis.server.memory.clients import ClientLimit
 from makoredis.server.memory.cold_values import ColdValues
@@ -151,6 +152,19 @@ class Eviction:
         data.drops_values = self.cold.is_on and node.durability is not Durability.MEMORY
         is_bounded = data.drops_values and self.limit > 0 and not data.is_standby
         data.value_bytes_max = value_bytes_max(self.limit) if is_bounded else 0
+
+    def check_cold_values(self) -> None:
+        """Raises BadValue if the new `cold-values` would cost keys. A cold key may take more than a packed one."""
+        table, is_durable = self.config.table, self.node.durability is not Durability.MEMORY
+        if table["cold-values"] == "no" or self.config.data.drops_values or not is_durable:
+            return
+        pinned = sum([space.counts()[0] for space in self.node.spaces()])
+        needed, limit = STARTUP_BYTES + pinned - self.packer.deducted_bytes(as_if_cold=True), table.integer("maxmemory")
+        if limit and needed > max(limit, self.counted_bytes()):
+            raise BadValue(
+                "these keys take less memory packed with their values than with their values on disk; first raise "
+                f"maxmemory to at least {-(-needed >> 20)}mb, or leave cold-values off"
+            )
 
     def next_deadline_ms(self) -> int | None:
         """While writers wait for memory, a turn has to look for it soon, by `TurnClock.steady_ms`."""

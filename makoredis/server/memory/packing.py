@@ -56,9 +56,9 @@ class Packer:
     def packed_count(self) -> int:
         return sum([resting.table.count for _, resting in self._packing()])
 
-    def deducted_bytes(self) -> int:
-        """Returns by how much packing lowers the account of the keys."""
-        return max(0, sum([space.saved_bytes() for space in self._node.spaces()]) - self._reserve_bytes())
+    def deducted_bytes(self, *, as_if_cold: bool = False) -> int:
+        """Returns by how much packing lowers the account of the keys, or would if values were dropped."""
+        return max(0, sum([space.saved_bytes(as_if_cold) for space in self._node.spaces()]) - self._reserve_bytes())
 
     def tick(self) -> None:
         """Begins to pack if the node has enough keys, and starts the job if any have to rest."""

@@ -26,7 +26,9 @@ _BIND_REFUSED = "Failed to bind to specified addresses."
 _PORT_REFUSED = "Unable to listen on this port. Check server logs."
 
 
-def make_hooks(config: Config, node: Node, listeners: Listeners, address: OwnAddress) -> Hooks:
+def make_hooks(
+    config: Config, node: Node, listeners: Listeners, address: OwnAddress, check_cold_values: Callable[[], None]
+) -> Hooks:
     """Each hook may refuse a value with `BadValue`, or return it in its canonical form."""
     hooks = Persistence(node, config).hooks()
     hooks["client-output-buffer-limit"] = config.set_output_limits
@@ -44,6 +46,7 @@ def make_hooks(config: Config, node: Node, listeners: Listeners, address: OwnAdd
     joint: dict[str, Callable[[], None]] = {name: refresh_tls for name in PARAMETERS if name.startswith("tls-")}
     joint.update((name, address.refresh) for name in PARAMETERS if "-announce-" in name or name in _ANNOUNCED_PORTS)
     joint["masterauth"] = partial(_check_peer_port, config, node)
+    joint["cold-values"] = check_cold_values
     return Hooks(hooks, joint)
 
 

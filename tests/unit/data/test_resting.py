@@ -12,6 +12,7 @@ from makoredis.data import blocks
 from makoredis.data import database as databases
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
+from makoredis.data.effects import SetString
 from makoredis.data.encoding import encode_value
 from makoredis.data.eviction import POLICIES, Chooser
 from makoredis.data.keyspace import Keyspace, kind_of
@@ -122,7 +123,11 @@ def test_strings_behave_like_a_dict_while_they_rest_wake_split_and_expire(small_
         if draw < (0.4 if step % 2000 < 1400 else 0.02):
             new = rng.choice([b"", b"1", rng.randbytes(rng.randrange(2100)), session(step), session(step)])
             new_ms = rng.choice([0, 0, now_ms + 1 + rng.randrange(400), now_ms + 300, page.NEVER, 1 << 62])
-            assert database.put(key, new) == value and database.set_deadline(key, new_ms) == deadline_ms
+            if step % 3 == 0:
+                assert database.put(key, new) == value and database.set_deadline(key, new_ms) == deadline_ms
+            else:
+                undo = SetString(database.id, key, new, new_ms).apply(space)
+                assert (undo.value, undo.deadline_ms) == (value, deadline_ms) if value is not None else True
             model[key] = new, new_ms
         elif draw < 0.5:
             assert database.remove(key) == model.pop(key, None)
@@ -261,12 +266,24 @@ def test_looks_at_all_keys_wake_none():
 def test_reads_wake_a_hot_key_and_never_raise_the_count(small_pages):
     space, database = filled(400)
     before = sum(database.counts()) - database.saved_bytes(True)
-    for number in [*range(400), *[7] * databases.WAKING_READS]:
+    for number in [*range(400), *[7] * databases.WAKING_USES]:
         assert run(space, "GET", b"key:%d" % number) == session(number)
-    assert not database._record(b"key:7") and database.resting.woken_count <= 400 // databases.WAKING_READS + 1
+    assert not database._record(b"key:7") and database.resting.woken_count <= 400 // databases.WAKING_USES + 1
     assert sum(database.counts()) - database.saved_bytes(True) == before
     rest(database)
     assert sum(database.counts()) - database.saved_bytes(True) <= before and database.resting.woken_bytes == 0
+
+
+def test_overwrites_wake_a_hot_key_and_few_others():
+    space, database = filled(400)
+    for number in [*range(400), *[7] * databases.WAKING_USES]:
+        run(space, "SET", b"key:%d" % number, session(number + 1), now_ms=NOW_MS + 8 * number)
+    assert not database._record(b"key:7") and database.resting.woken_count <= 400 // databases.WAKING_USES + 1
+    assert len(database.uses.recent) == database.resting.woken_count
+    for number in range(400):
+        key = b"key:%d" % number
+        assert (database.peek(key), database.last_use(key, 0)) == (session(number + 1), NOW_MS + 8 * number)
+    check_counts(space)
 
 
 def test_the_count_of_packed_keys_is_close_to_their_memory():
@@ -369,7 +386,9 @@ def test_only_bodies_that_gain_are_compressed(small_pages):
     assert not any(compressor.compress(session(number)) for number in range(compression.SAMPLE_COUNT))
     compressed = compressor.compress(session(99))
     assert len(compressed) < len(session(99)) // 2 and compressor.expand(compressed) == session(99)
-    assert not compressor.compress(rng.randbytes(100))
+    assert not any(compressor.compress(rng.randbytes(100)) for _ in range(100))
+    assert sum(compression._looks_random(rng.randbytes(100)) for _ in range(100)) > 85
+    assert not compression._looks_random("Пользователь вошёл в систему из нового города".encode())
     assert compression.Compressor(compressor.dictionary).compress(session(99)) == compressed
 
 

@@ -98,3 +98,17 @@ def test_a_full_node_packs_added_keys_at_once_and_leaves_others_to_the_job(monke
     is_left_to_job = eviction.Eviction._pack(watcher, watcher.data_bytes()[0], -1.0) < 0
     assert is_left_to_job != is_written
     assert packer.packed_count() == len(KEYS) if is_written else 0 < packer.packed_count() <= STEP_KEYS
+
+
+def test_writes_cannot_outrun_the_packing_behind_a_lowered_limit(monkeypatch):
+    monkeypatch.setattr(eviction, "SLICE_SECONDS", -1.0)
+    space, packer, _ = node_with([b"{a}old:%d" % number for number in range(3000)])
+    space.config.maxmemory_bytes, counts = 1, []
+    watcher = SimpleNamespace(packer=packer, limit=1, _job=SimpleNamespace(wake=bool), _keys_run=eviction.UNLIMITED)
+    watcher.data_bytes = lambda: (sum(space.counts()) - packer.deducted_bytes(), 0)
+    for turn in range(5):
+        assert eviction.Eviction._pack(watcher, watcher.data_bytes()[0], -1.0) < 0
+        counts.append(watcher.data_bytes()[0])
+        for number in range(300):
+            SetString(0, b"{a}%d:%d" % (turn, number), b"value").apply(space)
+    assert counts == sorted(counts, reverse=True)

@@ -12,6 +12,9 @@ KEEP_DEADLINE: Final = -1
 
 def put_string(database: Database, key: bytes, value: bytes, deadline_ms: int) -> Undo:
     """What `SetString` does."""
+    rested, deadline = database.overwrite_resting(key, value, deadline_ms)
+    if rested is not None:
+        return PutBack(database.id, key, rested, deadline)
     old = database.put(key, value)
     deadline = 0 if old is None else database.deadline(key)
     if deadline_ms != deadline and deadline_ms != KEEP_DEADLINE:
