@@ -228,6 +228,9 @@ class ShardState:
     def note_written(self, item: PendingTransaction) -> None:
         """For WATCH: its keys are as new as it is."""
         self._note(item.record.effects, item.record.ts)
+        cross = item.record.cross
+        if cross is not None and cross.id is not None:  # no WATCH runs in it, so all watches of its keys are older
+            self.written.drop_failed_watches(item.record.effects)
 
     def _note(self, effects: list[Effect], ts: int) -> None:
         """They have been applied, or taken back."""

@@ -4,7 +4,8 @@ the last checkpoint began.
 Bounded: there are two generations of keys, and when the younger is full the older is forgotten. What is not known
 counts as written at `floor`, the latest time among all that is forgotten; so a WATCH older than that may fail although
 its key was left alone, and one that should fail always does. The keys that were watched last are exempt from the floor,
-until the sessions that have watched them are gone, or the only one has run its block.
+until the sessions that have watched them are gone, the only one has run its block, or a transaction over several
+shards has written them.
 
 What arrives from another shard counts as written when it did, also where there is no key: this shard does not know what
 was there before.
@@ -164,6 +165,15 @@ class WriteTimes:
             del self._watched[db, key]
             self._watched_bytes -= WATCHED_ENTRY_BYTES + len(key)
             self._watchers[watcher] = self._watchers[watcher] - 1
+
+    def drop_failed_watches(self, effects: list[Effect]) -> None:
+        """Forgets the watched keys that these effects have written. Their watches fail by any upper bound too."""
+        if len(self._watched) == 0:
+            return
+        for effect in effects:
+            key = effect.key
+            if key is not None and self._watched.pop((effect.db, key), None) is not None:
+                self._watched_bytes -= WATCHED_ENTRY_BYTES + len(key)
 
     def close_watchers(self, incarnation: int, closed: Intervals) -> None:
         """Forgets the watched keys that no open session can have watched."""

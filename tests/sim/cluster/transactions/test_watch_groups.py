@@ -173,6 +173,16 @@ def test_a_group_that_loses_a_leader_checks_its_watches_again(is_fetched):
     assert results(world, clients) == [None, [1, 1]]
 
 
+@MODES
+def test_leaders_forget_the_watched_keys_that_a_group_has_written(is_fetched):
+    world = SpreadWorld()
+    first, second = watching(world, "a c", "a c")
+    assert execute(world, [first], ["INCR a / INCR c"], is_fetched) == [[1, 1]]
+    assert [world.participant(shard).written.watched_bytes() for shard in (2, 3)] == [0, 0]
+    world.ask(2, "SELECT 1", "FLUSHDB")
+    assert execute(world, [second], ["INCR a / INCR c"], is_fetched) == [None]
+
+
 def test_a_watch_that_arrives_with_its_block_costs_nothing():
     found = []
     for watch in ([], ["WATCH a c"]):
