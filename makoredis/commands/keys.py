@@ -30,8 +30,12 @@ def del_(access: Access, *keys: bytes) -> int:
     count, database = 0, access.database
     for key in keys:
         if access.find(key) is not None:
-            access.undo.append(remove_key(database, key))  # access.apply, without the calls
-            access.effects.append(Delete(database.id, key))
+            effect = Delete(database.id, key)
+            if access.notes_new:  # a workspace has to see every effect
+                access.apply(effect)
+            else:
+                access.undo.append(remove_key(database, key))  # access.apply, without the calls
+                access.effects.append(effect)
             database.forget_use(key)
             access.notify(events.GENERIC, b"del", key)
             count += 1
