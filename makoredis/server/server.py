@@ -19,6 +19,7 @@ from makoredis.cluster.group.log_owner import nothing
 from makoredis.cluster.jobs import repeat
 from makoredis.cluster.net.batch_messages import (
     AwaitKeys,
+    BackdateWaiter,
     BatchAnswered,
     BatchRecorded,
     ForgetWaiter,
@@ -289,6 +290,7 @@ class Server(Stages):
             RangePiece: self.long_replies.take,
             AwaitKeys: self.leader.register,
             ForgetWaiter: self.leader.forget,
+            BackdateWaiter: self.leader.backdate,
             WakeWaiter: self.waiting.wake,
             ListenersMessage: self._announcing(FEED, self.pubsub.interests.learn),
             EvictRequest: self.eviction.relieve,

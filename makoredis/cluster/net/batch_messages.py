@@ -203,6 +203,16 @@ class ForgetWaiter(Wire, tag=32):
     sequence: int
 
 
+class BackdateWaiter(Wire, tag=33):
+    """A client that has just entered a leader's queues has waited for this long. From feature level 10 on."""
+
+    shard: int
+    incarnation: int
+    session: int
+    sequence: int
+    waited_us: int
+
+
 class RecordBatch(Wire, tag=110):
     """Fast path: requests for a voter's pool."""
 
@@ -239,4 +249,5 @@ class PoolFrozen(Wire, tag=113):
 
 FastPathMessage = RecordBatch | BatchRecorded | FreezePool | PoolFrozen
 RangeMessage = RangeRequest | RangePiece
-BatchMessage = Submit | BatchAnswered | AwaitKeys | WakeWaiter | ForgetWaiter | FastPathMessage | RangeMessage
+WaiterMessage = AwaitKeys | WakeWaiter | ForgetWaiter | BackdateWaiter
+BatchMessage = Submit | BatchAnswered | WaiterMessage | FastPathMessage | RangeMessage

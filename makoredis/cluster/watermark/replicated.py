@@ -8,12 +8,18 @@ says anew up to where it goes.
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from itertools import product
 from random import Random
+
+from sortedcontainers import SortedList
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.net.messages import AskReplicas, ReplicaCount
+
+_Group = tuple[int, tuple[int, int, bool] | None, bool, bool]
+"""The questions of a group have the same shard and answer, and are alike in whether that is enough, and in kind."""
 
 
 @dataclass(slots=True)
@@ -24,6 +30,14 @@ class _Question:
     are_synced: bool
     marks: dict[int, ReplicaCount] = field(default_factory=dict)
     """By shard, what its latest leader has answered."""
+
+    def group(self, shard: int) -> _Group:
+        mark = self.marks.get(shard)
+        answer = None if mark is None else (mark.term, mark.count, mark.is_synced)
+        return shard, answer, mark is None or mark.count < self.wanted, self.are_synced
+
+    def index(self, shard: int) -> int:
+        return self.marks[shard].index if shard in self.marks else 0
 
 
 class Replicated:
@@ -50,10 +64,12 @@ class Replicated:
         self.leader_of = leader_of
         self.send = send
         self._questions: dict[int, _Question] = {}
-        self._probes: list[int] = []
-        """The earliest question of each group with the same answers. No other one's answer changes before its own."""
-        self._has_changed = False
-        """Whether a question has begun, ended or got a new answer since the last tick."""
+        self._groups: dict[_Group, SortedList[tuple[int, int]]] = {}
+        """Each has its questions' indexes and numbers. No question's answer changes before that of the first one."""
+        self._grouped: list[ShardId] = []
+        """There are groups for these shards."""
+        self._changed: set[_Group] = set()
+        """A question of each of these groups has got a new answer since the last tick."""
         self._number = rng.getrandbits(48)  # late answers to an earlier incarnation are to nobody's question
 
     def begin(self, wanted: int, *, are_synced: bool = False) -> int:
@@ -62,15 +78,18 @@ class Replicated:
         Args:
             are_synced: whether only what would survive a power cut counts.
         """
-        self._number, self._has_changed = self._number + 1, True
+        self._number += 1
         question = self._questions[self._number] = _Question(wanted, are_synced)
+        for shard in self._grouped:
+            self._join(shard, self._number)
         self._ask(self._number, question)
         return self._number
 
     def end(self, number: int) -> None:
         """The answer is of no interest any more."""
+        for shard in self._grouped:
+            self._leave(shard, number)
         del self._questions[number]
-        self._has_changed = True
 
     def count(self, number: int) -> int:
         """How many replicas beside its leader every shard has, as far as this node knows."""
@@ -91,23 +110,29 @@ class Replicated:
         )
 
     def tick(self) -> None:
-        """Asks again after a heartbeat: for all questions if anything has changed, and otherwise for the probes."""
-        if self._has_changed:
-            self._probes = self._find_probes()
-        for number in self._questions if self._has_changed else self._probes:
+        """Repeats the first question of each group, and all of a group in which an answer has changed."""
+        if self._questions and self._grouped != [*self.shards()]:
+            self._groups, self._grouped = {}, [*self.shards()]
+            for shard, number in product(self._grouped, self._questions):
+                self._join(shard, number)
+        moved, self._changed = self._changed, set()
+        due = [places if group in moved else places[:1] for group, places in self._groups.items()]
+        for number in sorted({number for places in due for _, number in places}):
             self._ask(number, self._questions[number])
-        self._has_changed = False
 
-    def _find_probes(self) -> list[int]:
-        earliest: dict[object, tuple[int, int]] = {}
-        for shard in self.shards() if self._questions else ():
-            for number, question in self._questions.items():
-                mark = question.marks.get(shard)
-                answer = None if mark is None else (mark.term, mark.count, mark.is_synced)
-                is_open = mark is None or mark.count < question.wanted
-                group, place = (shard, answer, is_open, question.are_synced), (mark.index if mark else 0, number)
-                earliest[group] = min(place, earliest.get(group, place))
-        return sorted({number for _, number in earliest.values()})
+    def _join(self, shard: int, number: int) -> None:
+        question = self._questions[number]
+        group = question.group(shard)
+        if group not in self._groups:
+            self._groups[group] = SortedList()
+        self._groups[group].add((question.index(shard), number))
+
+    def _leave(self, shard: int, number: int) -> None:
+        question = self._questions[number]
+        group = question.group(shard)
+        self._groups[group].remove((question.index(shard), number))
+        if not self._groups[group]:
+            del self._groups[group]
 
     def _ask(self, number: int, question: _Question) -> None:
         """Asks the leaders of the other shards."""
@@ -150,9 +175,13 @@ class Replicated:
         if question is None:
             return
         mark = question.marks.get(found.shard)
-        if mark is None or found.term > mark.term:
+        if mark is not None and found.term <= mark.term:
+            if (found.term, found.index) != (mark.term, mark.index):
+                return
+            found = changed(mark, count=max(mark.count, found.count), is_synced=mark.is_synced or found.is_synced)
+        if found != mark and found.shard in self._grouped:
+            self._changed.add(question.group(found.shard))
+            self._leave(found.shard, found.number)
             question.marks[found.shard] = found
-        elif (found.term, found.index) == (mark.term, mark.index):
-            count, is_synced = max(mark.count, found.count), mark.is_synced or found.is_synced
-            question.marks[found.shard] = changed(mark, count=count, is_synced=is_synced)
-        self._has_changed = self._has_changed or question.marks[found.shard] != mark
+            self._join(found.shard, found.number)
+        question.marks[found.shard] = found

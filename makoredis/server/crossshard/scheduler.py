@@ -156,13 +156,16 @@ class Scheduler:
 
     def tick(self) -> None:
         self.contention.tick()
+        members, self.behind_indexes = self.behind_indexes, []
+        for member in members:
+            self._start(member)
+
+    def pass_fences(self) -> None:
+        """Starts the requests whose sessions' fences have ended."""
         members, self._behind_fences = self._behind_fences, []
         for member in members:
             if member.is_live():
                 self._enter(member)
-        members, self.behind_indexes = self.behind_indexes, []
-        for member in members:
-            self._start(member)
 
     def postpone(self, delays_us: dict[int, int]) -> None:
         """Moves the deadlines of transactions as far as those of their requests have moved, by session id."""

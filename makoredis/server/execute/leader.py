@@ -18,7 +18,15 @@ from typing import Final
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.marks import rare_branch
-from makoredis.cluster.net.batch_messages import AwaitKeys, BatchAnswered, ForgetWaiter, Stop, Submit, WakeWaiter
+from makoredis.cluster.net.batch_messages import (
+    AwaitKeys,
+    BackdateWaiter,
+    BatchAnswered,
+    ForgetWaiter,
+    Stop,
+    Submit,
+    WakeWaiter,
+)
 from makoredis.cluster.node import Node
 from makoredis.cluster.shards import Shards
 from makoredis.cluster.tickets import Ticket
@@ -582,6 +590,11 @@ class Leader:
         waiters = self.waiters.get(message.shard)
         if waiters is not None:
             waiters.forget((message.incarnation, message.session), message.sequence)
+
+    def backdate(self, sender: NodeId, message: BackdateWaiter) -> None:
+        waiters = self.waiters.get(message.shard)
+        if waiters is not None:
+            waiters.backdate((message.incarnation, message.session), message.sequence, message.waited_us)
 
     def peer_gone(self, node: NodeId) -> None:
         """A node's clients may be gone, and must not get elements."""

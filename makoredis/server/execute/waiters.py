@@ -16,12 +16,14 @@ parked request below the leader's authority floor, because its node has to check
 
 Waiters stand in one queue per key and kind of command, in order of arrival. Serving stops at the first that finds
 nothing, so a wake-up costs the same however many wait. The queues end with the leadership; the clients' nodes notice
-that, and come again.
+that, and come again. They say how long each client has waited, and that restores its place.
 """
 
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
+from itertools import takewhile
 from math import inf
+from operator import attrgetter
 from typing import Final
 
 from makoredis.base.errors import Unreadable
@@ -110,6 +112,8 @@ class Waiter:
         """A parked request was admitted under this version."""
         self.number = 0
         """Counts the waiters of a leadership, in order of arrival."""
+        self.since = 0.0
+        """The client began to wait at this time, in monotonic seconds. Queues are served in this order."""
         self.tried: Try | None = None
         """While it is woken."""
 
@@ -130,6 +134,8 @@ class Waiters:
         self.count_by_node: dict[int, int] = {}
         self.by_origin: dict[Origin, Waiter] = {}
         self._queues: dict[Name, dict[str, OrderedDict[Origin, Waiter]]] = {}
+        self._unsorted: dict[tuple[Name, str], float] = {}
+        """The end of each of these queues is out of order, from the waiters with this `since` on."""
         self._woken: dict[Origin, Waiter] = {}
         """Those whose `tried` is closed."""
         self._tries: dict[Name, dict[Try, None]] = {}
@@ -157,6 +163,7 @@ class Waiters:
         self._count += is_new
         self.count_by_node[waiter.node] = self.count_by_node.get(waiter.node, 0) + is_new
         waiter.number = self._count if old is None or is_new else old.number
+        waiter.since = self.leases.now() if old is None or is_new else old.since
         awaited = self.participant.awaited
         self.by_origin[waiter.origin] = waiter
         for name in waiter.names:
@@ -172,6 +179,20 @@ class Waiters:
                 self._wake(waiter)
         elif waiter.request is None and (is_new or (old is not None and old.request is not None)):
             self._wake(waiter)
+
+    def backdate(self, origin: Origin, sequence: int, waited_us: int) -> None:
+        """Moves a waiter ahead of those that have waited for a shorter time."""
+        waiter, since = self.by_origin.get(origin), self.leases.now() - waited_us / 1e6
+        if waiter is not None and waiter.sequence == sequence and since < waiter.since:
+            waiter.since = since
+            for name in waiter.names:
+                self._unsorted[name, waiter.queue] = min(since, self._unsorted.get((name, waiter.queue), since))
+
+    def _sort(self, name: Name, kind: str, queue: OrderedDict[Origin, Waiter]) -> None:
+        since = self._unsorted.pop((name, kind))
+        end = list(takewhile(lambda waiter: waiter.since >= since, reversed(queue.values())))
+        for waiter in sorted(end, key=attrgetter("since", "number")):
+            queue.move_to_end(waiter.origin)
 
     def forget(self, origin: Origin, sequence: int) -> None:
         """A client waits no longer. What was kept back for it is the next one's."""
@@ -190,6 +211,7 @@ class Waiters:
             del queues[waiter.queue][waiter.origin]
             if not queues[waiter.queue]:
                 del queues[waiter.queue]
+                self._unsorted.pop((name, waiter.queue), None)
             if not queues:
                 delete(self._queues, name)
                 delete(self.participant.awaited.names, name)
@@ -228,6 +250,8 @@ class Waiters:
         participant, tries = self.participant, list[Try]()
         table = participant.space.slot_table
         for kind, queue in list(self._queues.get(name, {}).items()):
+            if len(self._unsorted) > 0 and (name, kind) in self._unsorted:
+                self._sort(name, kind, queue)
             if table is not None and table.shard_of(name[1]) != participant.shard:
                 self.dismiss(list(queue.values()))
             else:

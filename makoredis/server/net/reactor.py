@@ -451,6 +451,7 @@ class Reactor:
         """
         connection = session.connection
         if session.has_more():
+            self.clients.departed[session] = None
             self.update_events(connection)
         elif session.wait.reason is not None or not connection.pending_bytes():
             self.close(session, None)
@@ -600,7 +601,9 @@ class Reactor:
         for session in sessions:
             connection, reason = session.connection, session.wait.reason
             session.forget_arguments()
-            if not connection.stays_watched(awaits_reply=reason is Wait.REPLY):
+            if session.has_overdue_input:
+                self._check_overdue_input(session)
+            if not connection.stays_watched(awaits_reply=reason is Wait.REPLY or session.has_overdue_input):
                 continue
             self._watched_sessions.append(session)
             is_paused, quiet_seconds = connection.input is Input.PAUSED, self.clock.steady - connection.last_active
@@ -610,6 +613,8 @@ class Reactor:
                 self.close(session, None)
             elif connection.peer is not SENDING and reason in (Wait.SETTINGS, Wait.DEFINITIONS):
                 self._drop_if_abandoned(session)
+            elif connection.peer is not SENDING and reason is Wait.BARRIER and self._lacks_leader():
+                self.clients.close(session, "no leader answered in time")
             elif connection.is_full and is_paused and quiet_seconds > STALL_SECONDS:
                 self._end_with(session, _PIPELINE_TOO_LONG)
             elif connection.unsent.size > 0:
@@ -618,6 +623,17 @@ class Reactor:
                 connection.end_discarding()
             elif session.closed_reason is not None:
                 connection.want_flush()  # no event announces an acknowledgement
+
+    def _lacks_leader(self) -> bool:
+        leaders = self.node.shards.leaders
+        return not all(leaders.answers(shard) for shard in leaders.groups)
+
+    def _check_overdue_input(self, session: Session) -> None:
+        """Ends the refusals behind a timeout when the pipeline or the outage is over."""
+        connection = session.connection
+        is_quiet = not connection.backlog and self.clock.steady - connection.last_active > PATIENCE_SECONDS
+        if is_quiet or not self._lacks_leader():
+            session.end_overdue_input()
 
     def _drop_if_abandoned(self, session: Session) -> None:
         """A closed client's commands wait for the metadata leader, and it may have sent them again (`in_flight`)."""

@@ -75,6 +75,10 @@ class Feed:
         self.stream = ChangeStream(node.shards, self._send, tracking.concerns)
         self._expected: dict[Session, int] = {}
         """Sessions that are about to listen, and what they will want of the stream."""
+        self._starting: dict[Session, None] = {}
+        """These of them do not wait for a barrier. A turn looks at no other."""
+        self._waiting_wants = 0
+        """The others want at most this."""
         self._barrier: Barrier | None = None
         self._barrier_count = 0
         self._covered: dict[Session, list[list[bytes]]] = {}
@@ -133,6 +137,7 @@ class Feed:
         if not wants:
             return False
         self._expected[session] = wants | self._expected.get(session, 0)
+        self._starting[session] = None
         self.stream.begin_turn(self.stream.wants | wants)
         self.node.shards.freshness.note_listener(self.node.now())
         needs_barrier = wants & NOTICES or self.stream.cursors or (is_broadcast and self.stream.waiting)
@@ -157,6 +162,7 @@ class Feed:
     def forget(self, session: Session) -> None:
         """A session is closed, or has run the requests by which it listens."""
         self._expected.pop(session, None)
+        self._starting.pop(session, None)
         self._covered.pop(session, None)
         self._admitted.pop(session, None)
 
@@ -165,10 +171,16 @@ class Feed:
         pubsub, wants = self.pubsub, KEYS if self.tracking.sessions else 0
         if pubsub.channels or pubsub.patterns or pubsub.shard_channels:
             wants |= NOTICES
-        for session in list(self._expected) if self._expected else ():
+        for session in list(self._starting) if len(self._starting) > 0 else ():
             wants |= self._expected[session]
-            if session.wait.reason is None and not session.connection.backlog:
+            if session.wait.reason is Wait.BARRIER:
+                self._waiting_wants |= self._expected[session]
+                del self._starting[session]
+            elif session.wait.reason is None and not session.connection.backlog:
                 self.forget(session)
+        if self._waiting_wants and not self.clients.waits.count(Wait.BARRIER):
+            self._waiting_wants = 0
+        wants |= self._waiting_wants
         if wants != self.stream.wants or self.stream.cursors:
             self.stream.begin_turn(wants)
         self.source.confirm()
@@ -185,6 +197,7 @@ class Feed:
             self._covered[session] = [first, *takewhile(lambda argv: self._command(argv) in _SHARE_BARRIER, rest)]
             if len(self._covered[session]) > 1:
                 self._expected[session] |= NOTICES
+                self._waiting_wants |= NOTICES
                 self.stream.begin_turn(self.stream.wants | NOTICES)
         self.pubsub.interests.end_turn()  # the leaders learn which notifications are wanted before they respond
         self._barrier_count += 1
@@ -194,6 +207,7 @@ class Feed:
         covered, self._covered, self._barrier = self._covered, {}, None
         for session, requests in covered.items():
             self._admitted[session] = {id(argv): argv for argv in requests}
+            self._starting[session] = None
             self.clients.release(session)
 
     def _give_up(self) -> None:

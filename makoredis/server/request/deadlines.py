@@ -10,8 +10,10 @@ moves the deadline:
 A pause, a command or a transfer is *long* if it alone lasts for `LONG_SHARE` of the timeout. Shorter ones are the
 ordinary load of a busy or starved node, and would otherwise add up to a deadline that never comes.
 
-A blocked client's deadline stands still at zero while its leaders are there. A tick looks at sessions only when the
-oldest deadline may have passed, when time has to be excused, or while a shard has no leader.
+A blocked client's deadline stands still at zero while its leaders are there.
+
+An outage or a long command may hold up thousands of clients. So a tick looks only at those whose deadline is near, and
+at the others when a leader's state changes, or after another `LONG_SHARE` of the timeout.
 """
 
 from typing import Final
@@ -38,29 +40,46 @@ class Deadlines:
         self._ticked_at = router.node.now()
         self._write_count = 0
         self._waits = router.clients.waits
-        self._has_outage = False
+        self._leaderless: set[ShardId] = set()
+        self._watched_at = 0.0
+        """The blocked clients were last compared with those shards at this time."""
+        self._working: set[int] = set()
+        self._unexcused = 0.0
+        """Those peers have worked, or writers have waited for memory, for this long since the deadlines last moved."""
+        self._near: list[Session] = []
+        """The deadlines of these sessions are near."""
         self._oldest_since = 0.0
-        """No deadline counts from an earlier time."""
+        """No other deadline counts from an earlier time."""
 
     def note_progress(self) -> None:
         """Moves the deadlines. It precedes the node's tick, in which the coordinator looks at its own."""
         node, now = self._node, self._node.now()
         elapsed, self._ticked_at = now - self._ticked_at, now
-        long_seconds = LONG_SHARE * self._requests.config.request_timeout_seconds
+        timeout = self._requests.config.request_timeout_seconds
+        long_seconds = LONG_SHARE * timeout
         blocked_seconds = max(0.0, elapsed - max(long_seconds, 2 * node.settings.tick_seconds))
         working = node.inbox.long_work.busy_peers(now, long_seconds)
         if self._waits.count(Wait.KEYS) > 0:
-            self._watch_blocked()
-        if blocked_seconds or len(working) > 0 or self._waits.count(Wait.MEMORY) > 0:
-            self._excuse(now, elapsed, blocked_seconds, working)
-        self._write_count = node.disk.write_count
+            self._watch_blocked(now, long_seconds)
+        if working != self._working and self._unexcused:
+            self._excuse(now, 0.0)
+        self._working = working
+        if not (blocked_seconds or len(working) > 0 or self._waits.count(Wait.MEMORY) > 0):
+            self._unexcused, self._write_count = 0.0, node.disk.write_count
+            return
+        self._unexcused += elapsed
+        is_near = len(self._near) > 0 or self._oldest_since <= now - timeout + long_seconds
+        if blocked_seconds or is_near or self._unexcused >= long_seconds:
+            self._excuse(now, blocked_seconds)
 
-    def _watch_blocked(self) -> None:
+    def _watch_blocked(self, now: float, long_seconds: float) -> None:
         """Starts the deadlines of the blocked clients that lack a leader, and stops those of the others."""
         slots, leaders = self._node.shards.slots, self._node.shards.leaders
         leaderless = {shard for shard in slots.shards if not leaders.reachable(shard)[0]}
-        had_outage, self._has_outage = self._has_outage, len(leaderless) > 0
-        for session in self._waits.row(Wait.KEYS) if had_outage or self._has_outage else []:
+        if leaderless == self._leaderless and (len(leaderless) == 0 or now < self._watched_at + long_seconds):
+            return
+        self._leaderless, self._watched_at = leaderless, now
+        for session in self._waits.row(Wait.KEYS):
             waiter, state = waiter_of(session), session.request.state
             if waiter is None or (state is not State.IDLE and state is not State.PARKED):
                 continue
@@ -69,7 +88,8 @@ class Deadlines:
             else:
                 self._waits.start_deadline(session)
 
-    def _excuse(self, now: float, elapsed: float, blocked_seconds: float, working: set[int]) -> None:
+    def _excuse(self, now: float, blocked_seconds: float) -> None:
+        elapsed, working, self._unexcused = self._unexcused, self._working, 0.0
         delays_us: dict[int, int] = {}
         for session in self._waits.prune():
             before = session.wait.since
@@ -80,14 +100,22 @@ class Deadlines:
                     delays_us[session.id] = int(1e6 * (session.wait.since - before))
         if delays_us:
             self._scheduler.postpone(delays_us)
+        self._write_count = self._node.disk.write_count
 
     def tick(self) -> None:
         """Ends the requests that were overdue at `note_progress`."""
-        if self._oldest_since > self._ticked_at - self._requests.config.request_timeout_seconds:
+        timeout, sessions = self._requests.config.request_timeout_seconds, self._near
+        expired, now = self._ticked_at - timeout, self._node.shards.turn_began
+        if self._oldest_since <= expired + LONG_SHARE * timeout:
+            sessions, self._oldest_since = self._waits.prune(), now
+        if len(sessions) == 0:
             return
-        sessions, now = self._waits.prune(), self._node.shards.turn_began
-        self._oldest_since = min([each.wait.since or now for each in sessions], default=now)
-        overdue = [each for each in sessions if self._requests.is_overdue(each, self._ticked_at) and _is_watched(each)]
+        near_since = expired + 2 * LONG_SHARE * timeout
+        self._near = [each for each in sessions if 0 < each.wait.since <= near_since]
+        later = [each.wait.since for each in sessions if each.wait.since > near_since]
+        self._oldest_since = min([self._oldest_since, *later])
+        overdue = [each for each in self._near if self._requests.is_overdue(each, self._ticked_at)]
+        overdue = [each for each in overdue if _is_watched(each)]
         scheduled = [each for each in overdue if each.request.state is State.SCHEDULED]
         self._scheduler.give_up(scheduled, self._requests.time_out)
         for session in overdue:

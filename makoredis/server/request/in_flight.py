@@ -40,7 +40,7 @@ from resp.encode import encode
 from resp.replies import Error
 
 SWEEP_SECONDS: Final = 1.0
-"""While no leadership changes, the requests in flight are looked at this often, for the log of stalls."""
+"""While no leadership changes, the requests in flight are looked at only this often."""
 PATIENCE_SECONDS: Final = 0.25
 """For so long a request outlives its connection while no leader takes it: longer than a leadership transfer."""
 
@@ -72,6 +72,8 @@ class Requests:
         """The sessions whose requests wait for keys at another node, by id."""
         self._stalled: list[Session] = []
         """The next tick retries the requests of these sessions."""
+        self._leaderless: set[int] = set()
+        """Requests wait for a leader of these shards. No tick looks at them before there is one."""
         self._leaderships: dict[int, tuple[int, int]] = {}
         """By shard, the reachable leader and its term at the last tick that had a request to look at."""
         self._shard_set_version = -1
@@ -182,7 +184,11 @@ class Requests:
         leader, term = shards.leaders.reachable(shard)
         for session in members:
             request = session.request
-            if not leader or (len(session.unfenced) > 0 and session.awaits_fence([shard])):
+            if not leader:
+                request.stall()
+                self.waits.start_deadline(session)
+                self._leaderless.add(shard)
+            elif len(session.unfenced) > 0 and session.awaits_fence([shard]):
                 self.stall(session)
             elif request.state is not State.QUEUED:
                 continue
@@ -364,18 +370,19 @@ class Requests:
         return strays
 
     def _due_sessions(self) -> list[Session]:
-        """Returns all requests if a leader has changed, the running ones while one is missing, else the stalled."""
+        """Returns all requests if a leader has changed. Otherwise the waiting ones cost nothing between two sweeps."""
         now, shards, waits = self.node.now(), self.shards, self.waits
         stalled, self._stalled = self._stalled, []
         if len(waits.running) == 0 and waits.count(Wait.KEYS) == 0:
             return []
         before, version = self._leaderships, shards.slots.set.version
         self._leaderships = {int(shard): shards.leaders.reachable(shard) for shard in (METADATA, *shards.slots.shards)}
-        if self._leaderships != before or version != self._shard_set_version:
-            self._shard_set_version = version
+        missing = {shard for shard, (leader, _) in self._leaderships.items() if not leader}
+        if self._leaderships != before or version != self._shard_set_version or not self._leaderless <= missing:
+            self._shard_set_version, self._leaderless = version, set()
             return self.in_flight()
-        if now < self._sweep_at and all(leader for leader, _ in before.values()):
-            return list(dict.fromkeys(stalled))
+        if now < self._sweep_at:
+            return list(dict.fromkeys([*stalled, *self.clients.departed] if missing else stalled))
         self._sweep_at = now + SWEEP_SECONDS
         sessions = [session for session in waits.prune() if session.request.state is not State.IDLE]
         self.stalls.look(sessions, now)

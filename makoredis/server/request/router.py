@@ -531,5 +531,7 @@ class Router:
         for session in self.requests.tick():
             self._send_on(session, {})
         self.scheduler.tick()
+        if self.requests.fences.take_change():
+            self.scheduler.pass_fences()
         self.requests.fast_path.tick()
         self.leader.tick()

@@ -22,8 +22,9 @@ from collections.abc import Callable
 from functools import partial
 
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.levels import ARRIVAL_TIMES
 from makoredis.base.record import changed
-from makoredis.cluster.net.batch_messages import AwaitKeys, Blocked, ForgetWaiter, Stop, WakeWaiter
+from makoredis.cluster.net.batch_messages import AwaitKeys, BackdateWaiter, Blocked, ForgetWaiter, Stop, WakeWaiter
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.execute.operations import WAS_IT_EXECUTED
 from makoredis.server.execute.waiters import is_exact, queue_of
@@ -166,7 +167,9 @@ class Waiting:
         self._watches: list[tuple[list[tuple[Session, Job | None]], float, Callable[[], None]]] = []
         """Each call of `after_end` has the commands that may not have ended, its deadline, and its callback."""
         self._leaders_version = -1
-        """`Leaders.version` when all registrations were made; -1: some have to be repeated."""
+        """`Leaders.version` when all registrations were made."""
+        self._leaderless: set[ShardId] = set()
+        """Registrations at these shards have to be repeated when they have a leader."""
 
     def waiters(self) -> list[BlockedClient]:
         return [waiter for waiter in map(waiter_of, self.waits.requesting()) if waiter is not None]
@@ -293,6 +296,7 @@ class Waiting:
                 if request.leader != self.shards.node:
                     self.requests.parked_elsewhere.add(session.id)
                 waiter.known_by[session.request.shard] = (session.request.leader, session.request.term)
+                self._backdate(waiter, request.shard, request.leader)
                 session.request.withdraw(WAS_IT_EXECUTED)
                 session.request.continue_with(partial(self._on_result, waiter))
             self._on_blocked(waiter, blocked)
@@ -333,11 +337,23 @@ class Waiting:
             leader, term = self.shards.leaders.reachable(ShardId(shard))
             asked = (leader, term) if leader else None
             if asked is None:
-                self._leaders_version = -1
+                self._leaderless.add(ShardId(shard))
             elif not is_renewal or waiter.known_by.get(shard) != asked:
                 who, keys = (self.shards.incarnation, session.id, session.request.sequence), [key for _, key in names]
                 self.shards.tell(NodeId(asked[0]), AwaitKeys(shard, asked[1], *who, session.database, keys, queue))
+                self._backdate(waiter, shard, leader)
             waiter.known_by[shard] = asked
+
+    def _backdate(self, waiter: BlockedClient, shard: int, leader: int) -> None:
+        """Gives a client that enters a leader's queues late, or again, the place of its arrival at this node.
+
+        The message has a duration, so the order does not depend on the nodes' clocks.
+        """
+        node, session = self.node, waiter.session
+        waited = node.now() - waiter.began
+        if waited > node.settings.tick_seconds and node.levels.active >= ARRIVAL_TIMES:
+            who = (self.shards.incarnation, session.id, session.request.sequence)
+            self.shards.tell(NodeId(leader), BackdateWaiter(shard, *who, int(1e6 * waited)))
 
     # -- waking
 
@@ -413,8 +429,8 @@ class Waiting:
         for waiter in list(self._crossing) if self.shards.coordinator.liveness.has_stalled() else ():
             self._leave_queues_if_stalled(waiter)
         version = self.shards.leaders.version() + self.shards.slots.set.version
-        if version != self._leaders_version:
-            self._leaders_version = version
+        if version != self._leaders_version or any(self.shards.leaders.reachable(each)[0] for each in self._leaderless):
+            self._leaders_version, self._leaderless = version, set()
             for waiter in self.waiters():
                 if not waiter.parked_attempt and not waiter.is_trying:
                     self._register(waiter, is_renewal=True)

@@ -42,6 +42,8 @@ class ClientTable:
         """While a client's request runs, input beyond this stays in its socket; 0: only commands are counted."""
         self.closing: list[Session] = []
         """The sessions whose close waits for a request. The router drops those that it can still recall."""
+        self.departed: dict[Session, None] = {}
+        """The clients of these sessions have shut down their side, and their commands still run."""
         self.resumed: list[Session] = []
         self.deferred: list[Callable[[], None]] = []
         self.held_replies: list[tuple[Session, bytes, float]] = []
@@ -151,6 +153,7 @@ class ClientTable:
         if session.closed_reason is not None:
             return
         self.by_id.pop(session.id, None)
+        self.departed.pop(session, None)
         self._delivering[session.id] = session
         if session.tracking is not None and session.tracking.awaited_ts:
             self._send_held_reply(session)

@@ -6,7 +6,7 @@ from typing import Any, Final
 from makoredis.base.tls import TlsSocket
 from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.client_request import ClientRequest
-from makoredis.server.sessions.connection import OPEN, Connection, Phase
+from makoredis.server.sessions.connection import OPEN, Connection, Input, Phase
 from makoredis.server.sessions.modes import Login, Port
 from makoredis.server.sessions.used_shards import UsedShards
 from makoredis.server.sessions.wait import WaitEntry
@@ -36,6 +36,8 @@ class Session(Client):
         """How long the next reply may be, judged by the last ones."""
         self.overdue = 0
         """How many of its next commands do not wait for a missing leader (`makoredis.server.state.outage`)."""
+        self.has_overdue_input = False
+        """Whether the rest of a pipeline that has timed out is still arriving. It is overdue, too."""
         self.stalled: Sequence[int] = ()
         """The shards that the request before them has waited for."""
         self.late_pushes: list[bytes] | None = None
@@ -56,7 +58,7 @@ class Session(Client):
         self.connection.parser.authenticated = self.login is not Login.NONE
 
     def is_occupied(self) -> bool:
-        return self.overdue > 0 or super().is_occupied()
+        return self.overdue > 0 or self.has_overdue_input or super().is_occupied()
 
     # -- input
 
@@ -90,6 +92,11 @@ class Session(Client):
     def note_timeout(self, stalled: Sequence[int]) -> None:
         """A request has waited too long for a leader; so have the commands that were sent behind it."""
         self.stalled, self.overdue = stalled, self.connection.backlog.mark_overdue()
+        self.has_overdue_input = self.connection.input is Input.PAUSED
+        self._changed()
+
+    def end_overdue_input(self) -> None:
+        self.has_overdue_input = False
         self._changed()
 
     def add_overdue(self, count: int) -> None:
@@ -100,7 +107,8 @@ class Session(Client):
     def take_overdue(self) -> bool:
         """Returns whether the next command is overdue, and counts it off."""
         if self.overdue == 0:
-            return False
+            self.stalled = ()  # input that may never end is refused only while a leader is missing
+            return self.has_overdue_input
         self.add_overdue(-1)
         return True
 

@@ -41,6 +41,7 @@ _CHANGES = ("ACL|SETUSER", "ACL|DELUSER", "ACL|LOAD", "MAKO|STANDBY", "CLIENT|PA
 _DROPS_INDEX = ("FT.DROPINDEX", "FT.DROP")
 _KILLS = ("SCRIPT|KILL", "FUNCTION|KILL")
 """A node learns nothing while a script runs, so these commands cannot wait for that."""
+SWEEP_SECONDS = 1.0
 
 
 class _Held(Job):
@@ -66,6 +67,9 @@ class Admission:
         acl.early_logins = None if self.is_confirmed else {}
         self._cleared: dict[int, list[bytes]] = {}
         """By session, the command that has waited."""
+        self._facts: object = None
+        self._sweep_at = 0.0
+        """The held commands are looked at when those facts change, and otherwise at this time."""
 
     def holds(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         """Whether a command has to wait."""
@@ -151,6 +155,13 @@ class Admission:
         if answered and not self.is_confirmed:
             self.is_confirmed = True
             self._acl.check_early_logins()
+        if not self._clients.waits.count(Wait.SETTINGS):
+            return
+        node, authority = self._node, self.authority
+        facts = (answered, authority.known, authority.is_behind(), node.shards.leaders.answers(METADATA))
+        if facts == self._facts and node.now() < self._sweep_at:
+            return
+        self._facts, self._sweep_at = facts, node.now() + SWEEP_SECONDS
         for session in self._clients.waits.row(Wait.SETTINGS):
             held = session.wait.job
             if not isinstance(held, _Held):

@@ -6,7 +6,8 @@ no effect. A write that a leader may have executed gets `UNKNOWN`, which no libr
 A blocking or subscribing command gets no such error, but a closed connection (`ends_by_close`).
 
 A request waits for `request-timeout-ms`. When it gives up, the commands that the client has already sent behind it are
-*overdue*: they are refused at once while their leader is missing, so a pipeline waits once.
+*overdue*: they are refused at once while their leader is missing, so a pipeline waits once. If the node had stopped
+reading the pipeline, all further input is overdue until the client pauses or the leaders are back.
 """
 
 from collections.abc import Sequence

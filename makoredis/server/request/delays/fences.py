@@ -5,6 +5,8 @@ the next sequence number. Once the shard's leader has answered it, the write is 
 runs. Until then the session's requests for that shard wait (`Session.awaits_fence`).
 """
 
+from typing import Final
+
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed
 from makoredis.cluster.directory.shard_set import METADATA
@@ -14,6 +16,8 @@ from makoredis.server.execute.wire import message_of
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.request import HOME, Request
 from makoredis.server.sessions.session import Session
+
+SWEEP_SECONDS: Final = 1.0
 
 
 class _Fence(Request):
@@ -36,15 +40,28 @@ class Fences:
         self._shards = scripting.node.shards
         self.open: dict[tuple[int, int], _Fence] = {}
         """The unanswered fences, by session and sequence number."""
+        self._has_changed = False
+        self._fenced_shards: set[ShardId] = set()
+        """Only these shards can have fences."""
+        self._sweep_at = 0.0
 
     def add(self, session: Session) -> None:
         """Fences a session's request, which was sent to one leader."""
         session.request.begin()
         session.unfenced[session.request.shard] = session.request.path == HOME
         self.open[session.id, session.request.sequence] = _Fence(session)
+        self._fenced_shards.add(ShardId(session.request.shard))
 
     def tick(self) -> None:
-        shards = self._shards
+        """Sends the fences that no leader has. While all lack a leader, it looks at them only once a second."""
+        shards, fenced = self._shards, self._fenced_shards
+        if len(self.open) == 0:
+            return
+        is_leaderless = not any(shards.leaders.reachable(each)[0] for each in fenced)
+        if is_leaderless and shards.turn_began < self._sweep_at:
+            return
+        self._fenced_shards = {fence.shard for fence in self.open.values()}
+        self._sweep_at, self._has_changed = shards.turn_began + SWEEP_SECONDS, True
         for fence in list(self.open.values()):
             leader, term = shards.leaders.reachable(fence.shard)
             is_removed = fence.shard != METADATA and shards.slots.set.is_removed(fence.shard)
@@ -54,6 +71,11 @@ class Fences:
                 fence.leader, fence.term, fence.attempt = leader, term, fence.attempt + 1
                 shards.wake(fence.shard)
                 shards.tell(NodeId(leader), message_of(self._scripting, [fence], fence.shard, term))
+
+    def take_change(self) -> bool:
+        """Returns whether a fence has ended, or a sweep has been made, since the last call."""
+        has_changed, self._has_changed = self._has_changed, False
+        return has_changed
 
     def note_response(self, ticket: Ticket, *, is_answered: bool) -> None:
         """Takes a leader's response that no session waits for. A fence that was turned away is sent again."""
@@ -71,3 +93,4 @@ class Fences:
 
     def _end(self, fence: _Fence) -> None:
         del self.open[fence.id, fence.sequence], fence.session.unfenced[fence.shard]
+        self._has_changed = True
