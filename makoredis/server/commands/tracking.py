@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import SYNTAX_ERROR, each_option, int64
 from makoredis.server.lookup.routes import session_command
-from makoredis.server.sessions.caching import Tracking
+from makoredis.server.sessions.caching import Mode, Tracking
 from makoredis.server.sessions.session import Session
 from resp.replies import OK, Map, Reply, SetReply
 
@@ -17,11 +17,12 @@ _OPTIONS = {b"REDIRECT": 1, b"PREFIX": 1, b"BCAST": 0, b"OPTIN": 0, b"OPTOUT": 0
 
 @session_command("CLIENT|TRACKING", "Controls server-assisted client-side caching for the connection.")
 def client_tracking(server: "Server", session: Session, mode: bytes, *options: bytes) -> Reply:
-    wanted, prefixes = _parse(server, options)
+    redirect, given, prefixes = _parse(server, options)
     word = mode.lower()
     if word == b"on":
-        _check(session, wanted, prefixes)
-        if wanted.is_broadcast:
+        wanted = Tracking(redirect, _mode(session.tracking, given, prefixes), no_loop=b"NOLOOP" in given)
+        _check_prefixes(session.tracking, prefixes)
+        if wanted.mode is Mode.BROADCAST:
             wanted.prefixes.update(dict.fromkeys(prefixes or (b"",)))
         server.tracking.enable(session, wanted)
     elif word == b"off":
@@ -31,8 +32,8 @@ def client_tracking(server: "Server", session: Session, mode: bytes, *options: b
     return OK
 
 
-def _parse(server: "Server", options: tuple[bytes, ...]) -> tuple[Tracking, list[bytes]]:
-    """Returns the prefixes as given, besides."""
+def _parse(server: "Server", options: tuple[bytes, ...]) -> tuple[int, set[bytes], list[bytes]]:
+    """Returns the client to redirect to, the options that are given, and the prefixes."""
     redirect = 0
     prefixes: list[bytes] = []
     given = set()
@@ -46,36 +47,30 @@ def _parse(server: "Server", options: tuple[bytes, ...]) -> tuple[Tracking, list
                 raise ClientError("ERR The client ID you want redirect to does not exist")
         elif option == b"PREFIX":
             prefixes += values
-    wanted = Tracking(
-        redirect=redirect,
-        is_broadcast=b"BCAST" in given,
-        opts_in=b"OPTIN" in given,
-        opts_out=b"OPTOUT" in given,
-        no_loop=b"NOLOOP" in given,
-    )
-    return wanted, prefixes
+    return redirect, given, prefixes
 
 
-def _check(session: Session, wanted: Tracking, prefixes: list[bytes]) -> None:
+def _mode(present: Tracking | None, given: set[bytes], prefixes: list[bytes]) -> Mode:
     """Raises: ClientError for options that exclude each other, or what the client has said before."""
-    present: Tracking | None = session.tracking
-    if prefixes and not wanted.is_broadcast:
+    modes = [mode for mode in Mode if mode.value in given] or [Mode.READ]
+    is_broadcast = Mode.BROADCAST in modes
+    if prefixes and not is_broadcast:
         raise ClientError("ERR PREFIX option requires BCAST mode to be enabled")
-    if present is not None and present.is_broadcast != wanted.is_broadcast:
+    if present is not None and (present.mode is Mode.BROADCAST) != is_broadcast:
         raise ClientError(
             "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and then re-enabling it "
             "with a different mode."
         )
-    if wanted.is_broadcast and (wanted.opts_in or wanted.opts_out):
+    if is_broadcast and len(modes) > 1:
         raise ClientError("ERR OPTIN and OPTOUT are not compatible with BCAST")
-    if wanted.opts_in and wanted.opts_out:
+    if len(modes) > 1:
         raise ClientError("ERR You can't specify both OPTIN mode and OPTOUT mode")
-    if present is not None and ((wanted.opts_in and present.opts_out) or (wanted.opts_out and present.opts_in)):
+    if present is not None and {present.mode, *modes} == {Mode.OPT_IN, Mode.OPT_OUT}:
         raise ClientError(
             "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and then re-enabling it "
             "with a different mode."
         )
-    _check_prefixes(present, prefixes)
+    return modes[0]
 
 
 def _check_prefixes(present: Tracking | None, given: list[bytes]) -> None:
@@ -99,16 +94,7 @@ def client_caching(server: "Server", session: Session, mode: bytes) -> Reply:
             "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode "
             "enabled"
         )
-    word = mode.lower()
-    if word == b"yes":
-        if not tracking.opts_in:
-            raise ClientError("ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.")
-    elif word == b"no":
-        if not tracking.opts_out:
-            raise ClientError("ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.")
-    else:
-        raise SYNTAX_ERROR
-    tracking.set_caching(True)
+    tracking.begin_caching(mode)
     return OK
 
 
@@ -126,13 +112,9 @@ def client_trackinginfo(server: "Server", session: Session) -> Reply:
 
 
 def _flags(tracking: Tracking) -> list[bytes]:
-    flags = [b"on"]
-    if tracking.is_broadcast:
-        flags.append(b"bcast")
-    if tracking.opts_in:
-        flags += [b"optin", b"caching-yes"] if tracking.is_caching else [b"optin"]
-    if tracking.opts_out:
-        flags += [b"optout", b"caching-no"] if tracking.is_caching else [b"optout"]
+    flags = [b"on"] if tracking.mode is Mode.READ else [b"on", tracking.mode.value.lower()]
+    if tracking.is_caching and tracking.mode in (Mode.OPT_IN, Mode.OPT_OUT):
+        flags.append(b"caching-yes" if tracking.mode is Mode.OPT_IN else b"caching-no")
     if tracking.no_loop:
         flags.append(b"noloop")
     if tracking.is_broken:

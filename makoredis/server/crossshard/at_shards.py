@@ -302,7 +302,7 @@ class Division:
             request.own_notes().awaited.extend(self._awaited.intersection(member.names))
         request.set_replies(steps[0] if len(steps) == 1 else b"".join(steps), count)
         if member.session.request.then is not None:
-            request.set_sizes([len(each) for each in elements])
+            request.note_elements(elements)
 
     @staticmethod
     def _take(share: _Share, nanos: list[int]) -> bytes:

@@ -257,7 +257,7 @@ class Fetching:
             group.dissolve()
             if not group.is_shared:
                 first.own_needs().refusal = refusal
-                first.request.set_write(False)
+                first.request.note_no_write()
             return None
         values = self.borrowing.values(surveys, group.owners)
         if values is None:

@@ -564,7 +564,7 @@ class Leader:
         if blocked.timeout_ms:
             waiter.deadline = self.shards.turn_began + blocked.timeout_ms / 1000
         self._waiters_of(participant).add(waiter)
-        request.stop_with(Stop.PARKED)
+        request.note_parked()
 
     def _await_tries(self, shard: int, ticket: Ticket, part: Part) -> None:
         waiters, answer = self.waiters.get(shard), EmptyReply(self.shards, ticket)

@@ -163,7 +163,7 @@ class Execution:
             if size > self._bytes_max or self._clock > self._deadline:
                 break
         if not end:
-            request.stop_with(Stop.DECLINED)
+            request.decline()
         if request.forwarded is not None and self._clock - began >= self.handlers.slow.nanos_min:
             self.handlers.note_forwarded(request, None)
         self.refusal = refusal
@@ -237,7 +237,7 @@ class Execution:
         block, self._block = self._block, None
         if block is None:
             is_elsewhere = self.is_shared and self._bounds is not None and self._bounds.is_elsewhere
-            request.stop_with(Stop.ELSEWHERE if is_elsewhere else Stop.DECLINED)
+            request.decline(is_elsewhere)
         elif not at:
             on_timeout = encode(block.on_timeout, request.protocol)
             started, self._clock = self._clock, _nanoseconds()
@@ -445,7 +445,7 @@ class Execution:
             guards.finish(self.access, found)
         if not self.is_shared:
             self._call_before(request, end)
-            request.set_sizes([len(each) for each in found])
+            request.note_elements(found)
         return exec_replies(found)
 
     def _block_calls(self, request: Request, first: int, end: int, nanos: list[int]) -> list[bytes] | None:

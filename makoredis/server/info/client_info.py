@@ -7,6 +7,7 @@ from makoredis.server.lookup.routes import Routes
 from makoredis.server.memory.clients import multi_bytes, session_bytes
 from makoredis.server.request.transactions import Transactions
 from makoredis.server.request.waiting import waiter_of
+from makoredis.server.sessions.caching import Mode
 from makoredis.server.sessions.connection import WRITABLE, Phase
 from makoredis.server.sessions.session import Session
 from makoredis.server.turn.clock import TurnClock
@@ -71,7 +72,7 @@ class ClientInfo:
         if waiter_of(session) is not None:
             flags += "b"
         if tracking is not None:
-            flags += "t" + ("R" if tracking.is_broken else "") + ("B" if tracking.is_broadcast else "")
+            flags += "t" + ("R" if tracking.is_broken else "") + ("B" if tracking.mode is Mode.BROADCAST else "")
         if len(session.watch_marks) > 0 and self.transactions.has_dirty_watch(session):
             flags += "d"
         if connection.phase is _DRAINING:

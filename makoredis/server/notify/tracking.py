@@ -22,7 +22,7 @@ from makoredis.data.tables import LARGE_SIZE, delete, shrink
 from makoredis.server.config.config import Config
 from makoredis.server.lookup.reach import TIED
 from makoredis.server.lookup.routes import Route
-from makoredis.server.sessions.caching import Tracking
+from makoredis.server.sessions.caching import Mode, Tracking
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
 from resp.encode import encode
@@ -76,9 +76,7 @@ class TrackingTable:
     def enable(self, session: Session, wanted: Tracking) -> None:
         """Begins to track for a session, or changes how; prefixes add up."""
         if session.tracking is not None:
-            for prefix in session.tracking.prefixes:
-                wanted.prefixes.setdefault(prefix)
-            wanted.set_caching(session.tracking.is_caching)
+            wanted.take_over(session.tracking)
         for prefix in wanted.prefixes:
             if prefix not in self.prefixes:
                 self.prefixes[prefix] = Prefix()
@@ -192,11 +190,7 @@ class TrackingTable:
     def answered(self, session: Session, ts: int) -> None:
         """What the session asked for is as of this timestamp."""
         tracking = _wishes(session)
-        if session.wait.reason is not None and self._may_hold_written(session):
-            tracking.hold_reply(ts)
-        elif not tracking.awaited_ts:
-            tracking.release_reply()
-        for key in tracking.reading:
+        for key in tracking.note_answer(ts, session.wait.reason is not None and self._may_hold_written(session)):
             readers = self.keys.get(key)
             if readers is None or session.id not in readers:
                 continue
@@ -206,8 +200,6 @@ class TrackingTable:
             if tracking.meanwhile.get(key, 0) > ts:
                 self._forget(key, readers, session.id)
                 self._send(session, [key])
-        if tracking.reading:
-            tracking.end_reading()
 
     def _may_hold_written(self, session: Session) -> bool:
         """Whether a client has to hear of its own request's changes."""
@@ -326,7 +318,7 @@ class TrackingTable:
     def _hears_of(self, session: Session, is_author: bool) -> bool:
         """Whether a client is told of the change of a key that it has read."""
         tracking = _wishes(session)
-        return not tracking.is_broadcast and not (tracking.no_loop and is_author)
+        return tracking.mode is not Mode.BROADCAST and not (tracking.no_loop and is_author)
 
     def _waits_for_answer(self, session: Session, key: bytes, version: int) -> bool:
         """Whether a client is reading a key of which it holds nothing. If the answer shows this change already, there
@@ -383,7 +375,7 @@ class TrackingTable:
             self.item_count -= len(readers)
             for id in readers:
                 session = self.sessions.get(id)
-                if session is not None and not _wishes(session).is_broadcast:
+                if session is not None and _wishes(session).mode is not Mode.BROADCAST:
                     self._send(session, [key])
 
     def _broadcast(self, entry: Prefix, changed: dict[bytes, int]) -> None:

@@ -327,7 +327,7 @@ def _end_command(session: Session, route: Route | None) -> None:
         session.wait.restart()
     is_client = route is not None and route.name.startswith("CLIENT|")
     if session.tracking is not None and session.multi is None and not is_client:
-        session.tracking.set_caching(False)
+        session.tracking.end_caching()
 
 
 def _protected(route: Route) -> ClientError:

@@ -272,7 +272,7 @@ class Router:
             start = end
             session.end_command()
         if session.tracking is not None:
-            session.tracking.set_caching(False)
+            session.tracking.end_caching()
         session.wait.unmute()
         return b"".join(wanted)
 

@@ -109,7 +109,7 @@ def look_for_record(
     session.request.clear()
     commands = [[b"MULTI"], [CONDITIONAL_EXEC, b"NX", key]]
     session.request.set_commands([routes.by_name["MULTI"], routes.conditional_exec], commands)
-    session.request.set_write(True)  # a snapshot may lack the record
+    session.request.require_leader()  # a snapshot may lack the record
     session.request.continue_with(lambda: then(not session.request.replies.endswith(b"*0\r\n")))
     router.start(session)
     return True
@@ -285,7 +285,7 @@ class _Block:
             switches[len(routes)] = (session.database, seen.protocol)
         session.request.set_commands([*routes, last], [*commands, words])
         if has_definitions and not any(map(self._may_change, session.request.routes)):
-            session.request.set_write(False)
+            session.request.note_no_write()
         if self._own:
             session.request.set_switches(switches, logins)
         if has_own:
@@ -412,5 +412,5 @@ class LateCaching:
     def end(self) -> None:
         """The transaction is over, and with it what CLIENT CACHING was about."""
         if self._has_begun and self.session.tracking is not None:
-            self.session.tracking.set_caching(False)
+            self.session.tracking.end_caching()
             self.tracking.tell(self.session, self._keys)

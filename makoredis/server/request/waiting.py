@@ -64,7 +64,7 @@ class BlockedClient(Job):
         asked: list[bytes],
         argv: list[bytes],
         began: float,
-        is_caching: bool,
+        is_cached: bool,
     ) -> None:
         self.owner = owner
         self.session = session
@@ -76,7 +76,7 @@ class BlockedClient(Job):
         self.began = began
         self.began_ms = owner.clock.steady_ms
         """The timeout counts from here, because the first try may wait for a failover."""
-        self.is_caching = is_caching
+        self.is_cached = is_cached
         """Whether CLIENT CACHING was said of it."""
         self.blocked: Blocked | None = None
         """What the last try that found nothing has said."""
@@ -182,8 +182,8 @@ class Waiting:
         if refusal is not None:
             session.answer(self.stats.error_reply(refusal))
             return
-        is_caching = session.tracking is not None and session.tracking.is_caching
-        waiter = BlockedClient(self, session, route, argv, argv, self.node.now(), is_caching)
+        is_cached = session.tracking is not None and session.tracking.caches()
+        waiter = BlockedClient(self, session, route, argv, argv, self.node.now(), is_cached)
         session.wait.set_job(waiter)
         blocked = self._expected(waiter)
         if blocked is None:
@@ -212,16 +212,15 @@ class Waiting:
         waiter.is_woken = False
         if session.tracking is not None:
             # The client was told of the changes since the last try, and would be told of no more.
-            session.tracking.set_caching(waiter.is_caching)
-            self.tracking.asks(session, [(waiter.route, waiter.argv)], is_retry=waiter.blocked is not None)
-            session.tracking.set_caching(False)
+            commands = [(waiter.route, waiter.argv)]
+            self.tracking.asks(session, commands, [waiter.is_cached], is_retry=waiter.blocked is not None)
         session.request.clear()
         session.wait.restart()
         argv = self._shortened(waiter)
         waiter.is_shortened = argv is not waiter.argv
         session.request.set_commands([waiter.route], [argv])
         if session.reads_here and blocking_seconds(waiter.route.row, argv) is not None:
-            session.request.set_write(True)  # a snapshot may lack what its leader has woken it for
+            session.request.require_leader()  # a snapshot may lack what its leader has woken it for
         session.request.continue_with(partial(self._on_result, waiter))
         if waiter.behind_on is not None:  # two clients must not wait for each other in the queues of two shards
             self._leave_queues(waiter, but=self.shards.slots.shard_of(waiter.behind_on))

@@ -2,6 +2,23 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from enum import Enum
+
+from makoredis.base.errors import ClientError
+from makoredis.commands.arguments import SYNTAX_ERROR
+
+
+class Mode(Enum):
+    """Says which keys a client hears of. The value is its option of CLIENT TRACKING."""
+
+    READ = b""
+    BROADCAST = b"BCAST"
+    OPT_IN = b"OPTIN"
+    OPT_OUT = b"OPTOUT"
+
+
+_CACHING = {b"yes": Mode.OPT_IN, b"no": Mode.OPT_OUT}
+"""Each word of CLIENT CACHING belongs to one mode."""
 
 
 @dataclass(slots=True, eq=False)
@@ -9,9 +26,7 @@ class Tracking:
     """One client's wishes. `redirect`: the client that is told instead; 0 = itself."""
 
     redirect: int = 0
-    is_broadcast: bool = False
-    opts_in: bool = False
-    opts_out: bool = False
+    mode: Mode = Mode.READ
     no_loop: bool = False
     is_caching: bool = False
     """CLIENT CACHING was said: in OPTIN mode the next command's keys are tracked, in OPTOUT mode they are not."""
@@ -50,13 +65,26 @@ class Tracking:
 
     def caches(self, words: Sequence[bytes] = ()) -> bool:
         """Whether the client may keep what its next command reads, after a CLIENT CACHING with each of these words."""
-        is_caching = self.is_caching or (b"yes" if self.opts_in else b"no") in [word.lower() for word in words]
-        if self.is_broadcast or (self.opts_in and not is_caching):
-            return False
-        return not (self.opts_out and is_caching)
+        is_caching = self.is_caching or any(_CACHING.get(word.lower()) is self.mode for word in words)
+        return self.mode is Mode.READ or self.mode is (Mode.OPT_IN if is_caching else Mode.OPT_OUT)
 
-    def set_caching(self, is_caching: bool) -> None:
-        self.is_caching = is_caching
+    def begin_caching(self, word: bytes) -> None:
+        """Runs CLIENT CACHING. Raises: ClientError if the word does not fit the mode."""
+        if (mode := _CACHING.get(word.lower())) is None:
+            raise SYNTAX_ERROR
+        if mode is not self.mode:
+            name, option = word.upper().decode(), mode.value.decode()
+            raise ClientError(f"ERR CLIENT CACHING {name} is only valid when tracking is enabled in {option} mode.")
+        self.is_caching = True
+
+    def end_caching(self) -> None:
+        """Ends CLIENT CACHING, because the command or block that it was about has run."""
+        self.is_caching = False
+
+    def take_over(self, earlier: "Tracking") -> None:
+        """Keeps what a repeated CLIENT TRACKING ON leaves as it is: the prefixes, and a CLIENT CACHING."""
+        self.prefixes.update(earlier.prefixes)
+        self.is_caching = earlier.is_caching
 
     def mark_broken(self) -> None:
         self.is_broken = True
@@ -80,11 +108,14 @@ class Tracking:
         keys, self.provisional = self.provisional, []
         return keys
 
-    def end_reading(self) -> None:
-        self.reading = {}
-
-    def hold_reply(self, ts: int) -> None:
-        self.awaited_ts = max(self.awaited_ts, ts)
+    def note_answer(self, ts: int, must_wait: bool) -> dict[bytes, None]:
+        """Notes that the request is answered as of a timestamp. Returns the keys that it has read."""
+        if must_wait:
+            self.awaited_ts = max(self.awaited_ts, ts)
+        elif not self.awaited_ts:
+            self.release_reply()
+        reading, self.reading = self.reading, {}
+        return reading
 
     def release_reply(self) -> None:
         self.awaited_ts, self.written = 0, []

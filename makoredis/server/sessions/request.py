@@ -150,14 +150,20 @@ class Request(Steps):
     def set_replies(self, replies: bytes, count: int) -> None:
         self.replies, self.count = replies, count
 
-    def set_sizes(self, sizes: list[int]) -> None:
-        self.sizes = sizes
+    def note_elements(self, elements: list[bytes]) -> None:
+        """Notes the replies in the array of its EXEC, so that the client's node can put others between them."""
+        self.sizes = [len(each) for each in elements]
 
     def set_notes(self, notes: Notes) -> None:
         self.notes = notes
 
-    def stop_with(self, stop: int) -> None:
-        self.stop = stop
+    def decline(self, is_elsewhere: bool = False) -> None:
+        """Notes that its next step has not run here. With `is_elsewhere`, that step needs keys of another shard."""
+        self.stop = Stop.ELSEWHERE if is_elsewhere else Stop.DECLINED
+
+    def note_parked(self) -> None:
+        """Notes that its leader keeps it until one of its keys is ready."""
+        self.stop = Stop.PARKED
 
     def block_on(self, blocked: Blocked) -> None:
         self.stop, self.blocked_on = Stop.BLOCKED, blocked

@@ -69,8 +69,13 @@ class Steps:
         """Makes its first EXEC depend on these keys, which count among its names from now on."""
         self.watches, self._names = watches, None
 
-    def set_write(self, is_write: bool) -> None:
-        self.is_write = is_write
+    def require_leader(self) -> None:
+        """Has its reads run like writes, so that no snapshot answers them."""
+        self.is_write = True
+
+    def note_no_write(self) -> None:
+        """Notes that it changes no key, whatever its commands' flags say."""
+        self.is_write = False
 
     def caller_at(self, position: int) -> Caller:
         """Returns the caller of a command."""
