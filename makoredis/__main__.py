@@ -19,7 +19,9 @@ def main() -> int:
 def makoctl() -> int:
     """Runs `makoctl`. Returns the exit status."""
     hide_secrets()
-    status: int = _load("makoredis.admin.ctl.makoctl").main()
+    module = _load("makoredis.admin.ctl.makoctl")
+    gc.freeze()  # or the exit would search the modules for garbage
+    status: int = module.main()
     return status
 
 

@@ -7,10 +7,8 @@ from math import ceil
 from typing import Any
 
 from makoredis.admin.ctl.resharding import Sender
-from makoredis.admin.web.overview import shard_names
 from makoredis.base.ids import ShardId
 from makoredis.placement.model import SETTABLE
-from makoredis.placement.steps import group_name
 
 COMMANDS = ("health", "plan", "balancer", "set", "unset")
 
@@ -55,6 +53,8 @@ def health_lines(health: Facts) -> list[str]:
 
 def outage_lines(plan: Facts) -> Iterator[str]:
     """What will become of the nodes that are down, and when."""
+    from makoredis.admin.web.overview import shard_names  # `status` starts without it
+
     later = plan.get("later_steps", [])
     for down in plan.get("down", ()):
         node = down["node"]
@@ -140,6 +140,8 @@ def status_lines(placement: Facts) -> list[str]:
 
 
 def move_line(move: Facts) -> str:
+    from makoredis.placement.steps import group_name  # `status` starts without it
+
     sources, targets = (", ".join(map(str, move[name])) for name in ("from", "to"))
     name = group_name(ShardId(move["shard"]))
     if not targets:

@@ -1,7 +1,7 @@
 """`makoctl verify`: has each shard's leader compare the shard's replicas, and prints what differs."""
 
 import argparse
-import secrets
+import os
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -40,7 +40,7 @@ def run(client: Sender, options: argparse.Namespace) -> Facts:
     if options.shard.lower() == "all":
         status = client.call("MAKO", "STATUS")
         shards = [str(shard["id"]) for shard in status["shards"]] + ["0"]
-    name = secrets.token_hex(8)
+    name = os.urandom(8).hex()
     reports = [_compare(client, shard, name, options) for shard in shards]
     counted = "undecided_keys" if options.trust else "differing_keys"
     lines = [line for report in reports for line in _lines(report, options, is_alone=len(reports) == 1)]
