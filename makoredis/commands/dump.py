@@ -44,7 +44,7 @@ class _Options:
 def dump(access: Access, key: bytes) -> bytes | None:
     content = access.find(key, is_use=True)
     value = access.database.scan(key) if isinstance(content, Cold) else content
-    if isinstance(value, VectorSet):
+    if type(value) is VectorSet:
         return dump_vector_set(access, value)
     return None if value is None else dump_value(value, access.space.config)
 
