@@ -48,7 +48,7 @@ BUSY_COMMANDS = 1000
 RATE_LOOKS = 3
 """The present load is the highest rate of so many looks."""
 SETTLING_LOOKS = 5
-"""After so many looks without a change, the free pages of the heap are released."""
+"""Up to this many looks without a change, the heap's free pages are released. Jobs go on freeing memory meanwhile."""
 MAPPED_BYTES_MAX = 32 << 20
 FREE_PAGES_SHARE = 16
 """Above `maxmemory`, free pages are released whenever the process has grown by 1/N of it."""
@@ -235,7 +235,7 @@ class Reclaimer:
             return
         if self._quiet_looks and not self._is_short() and node.keepers.drop_write_history(EXCESS_BYTES_MIN):
             _start(node.store.engine.flush, release_free_pages)
-        if self._quiet_looks == SETTLING_LOOKS:
+        if 1 < self._quiet_looks <= SETTLING_LOOKS:
             _start(release_free_pages)  # growing tables and buffers have left a tenth of the heap free
         self._count()
         self._spare_bytes = node.store.space.spare_share()
