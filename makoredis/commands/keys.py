@@ -9,7 +9,6 @@ from makoredis.commands.time_series.ties import cut_ties, take_ties_along
 from makoredis.data import events, sizes
 from makoredis.data.access import Access
 from makoredis.data.effects import Delete, MoveValue, PutValue, SetDeadline
-from makoredis.data.effects.base import remove_key
 from makoredis.data.encoding import encode_put, weight
 from makoredis.data.keyspace import kind_of
 from makoredis.data.paging import check_copy, is_shared_by_copies
@@ -30,12 +29,7 @@ def del_(access: Access, *keys: bytes) -> int:
     count, database = 0, access.database
     for key in keys:
         if access.find(key) is not None:
-            effect = Delete(database.id, key)
-            if access.notes_new:  # a workspace has to see every effect
-                access.apply(effect)
-            else:
-                access.undo.append(remove_key(database, key))  # access.apply, without the calls
-                access.effects.append(effect)
+            access.apply(Delete(database.id, key))
             database.forget_use(key)
             access.notify(events.GENERIC, b"del", key)
             count += 1
