@@ -6,7 +6,7 @@ CPU's cache.
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial, reduce
-from operator import and_, or_, xor
+from operator import iand, ior, ixor
 from typing import Any
 
 from makoredis.base.errors import ClientError
@@ -151,22 +151,28 @@ def _find_bit(value: bytes | bytearray, wanted: int, bits: range) -> int:
 
 def _in_one(first: Any, rest: Iterator[Any]) -> Any:
     """Returns the bits that are set in one of the arrays and no other."""
-    once, more = first, first & 0
+    once, more = first.copy(), first & 0
     for array in rest:
-        once, more = once | array, more | once & array
+        more |= once & array
+        once |= array
     return once & ~more
 
 
+def _in_any(arrays: Iterator[Any]) -> Any:
+    return reduce(ior, arrays, next(arrays).copy())
+
+
 _OPERATIONS: dict[bytes, Callable[[Any, Iterator[Any]], Any]] = {
-    b"AND": lambda first, rest: reduce(and_, rest, first),
-    b"OR": lambda first, rest: reduce(or_, rest, first),
-    b"XOR": lambda first, rest: reduce(xor, rest, first),
+    b"AND": lambda first, rest: reduce(iand, rest, first.copy()),
+    b"OR": lambda first, rest: reduce(ior, rest, first.copy()),
+    b"XOR": lambda first, rest: reduce(ixor, rest, first.copy()),
     b"NOT": lambda first, _: ~first,
     b"ONE": _in_one,
-    b"DIFF": lambda first, rest: first & ~reduce(or_, rest),
-    b"DIFF1": lambda first, rest: ~first & reduce(or_, rest),
-    b"ANDOR": lambda first, rest: first & reduce(or_, rest),
+    b"DIFF": lambda first, rest: first & ~_in_any(rest),
+    b"DIFF1": lambda first, rest: ~first & _in_any(rest),
+    b"ANDOR": lambda first, rest: first & _in_any(rest),
 }
+"""The arrays share the memory of stored strings, so only copies are changed in place."""
 _OF_FIRST_AND_REST = frozenset((b"DIFF", b"DIFF1", b"ANDOR"))
 
 
