@@ -14,6 +14,7 @@ from typing import IO
 from zlib import crc32
 
 from makoredis.base.record import wire_encode
+from makoredis.storage.layout import long_crc32
 from makoredis.storage.state import StreamedRow
 
 _FRAME = struct.Struct(">IB")
@@ -75,7 +76,7 @@ class Chunks:
     def _with_ending(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
         crc = 0
         for piece in pieces:
-            crc = crc32(piece, crc)
+            crc = long_crc32(piece, crc)
             yield piece
         yield ending(self.frame_count, crc)
 
@@ -121,6 +122,6 @@ def read_frames(
             if file.read(1):
                 raise damaged("there is data after its end")
             return
-        count, crc = count + 1, crc32(body, crc32(start, crc))
+        count, crc = count + 1, long_crc32(body, crc32(start, crc))
         yield kind, body
     raise damaged("it is cut off")
