@@ -311,7 +311,7 @@ class Database:
             return None, 0
         old_ms, census = int(deadline_at(record, 0)), self._census
         new_ms = old_ms if deadline_ms < 0 else deadline_ms
-        use = self.uses.of_overwritten(key, record, 0 if census is None else census.now_ms)
+        use = self.uses.of_overwritten(key, record, 0 if census is None or census.is_led else census.now_ms)
         if not resting.overwrite_found(key, record, value, new_ms, field_of(use)):
             return None, 0
         old = resting.value_of(record)
@@ -673,14 +673,14 @@ class Database:
 
     def rest(self, count: int, now_ms: int, is_fresh: bool, config: DataConfig) -> None:
         """Packs up to `count` of the fresh or of the woken keys. No command may hold a value of this database.
-        `now_ms` stands for the time of a write that was not noted as a use, as on a follower; 0 leaves it unknown."""
+        A follower notes no uses, so there `now_ms` stands for the time of a key's write; 0 leaves it unknown."""
         resting = self._resting
         if resting is None:
             return
         self.tally.settle()
         for _ in range(min(count, resting.fresh_count if is_fresh else resting.woken_count)):
             key = resting.next_key(is_fresh)
-            written_ms = 0 if resting.withdraw(key) else now_ms
+            written_ms = 0 if resting.withdraw(key) or self._is_led() else now_ms
             number, deadline_ms = slot_of(key), self._expires.get(key)
             value = value_in(self._slots[number], key)
             if value is None or isinstance(value, Cold) or not may_rest(value, config):
@@ -722,6 +722,9 @@ class Database:
         self._report_due(self.next_deadline())
         return True
 
+    def _is_led(self) -> bool:
+        return self._census is not None and self._census.is_led
+
     def _record(self, key: bytes) -> bytes:
         return b"" if self._resting is None else self._resting.table.find(slot_of(key), key)
 
@@ -734,8 +737,8 @@ class Database:
             self._wake(key, False)
 
     def _wake(self, key: bytes, keeps_use: bool) -> Value | None:
-        """Moves a key from its page to its slot, if it rests. `keeps_use` is False for a change: that is a use, but a
-        follower notes none."""
+        """Moves a key from its page to its slot, if it rests. `keeps_use` is False for a change: a follower notes no
+        use for that, so it drops the older one."""
         resting, number = self._resting, slot_of(key)
         if resting is None or len(record := resting.table.find(number, key)) == 0:
             return None
@@ -746,7 +749,7 @@ class Database:
             self._expires.swap(key, deadline_ms)
             self._add_to_schedule(deadline_ms, key)
         uses = self.uses
-        if keeps_use or uses.rng is not None:
+        if keeps_use or uses.rng is not None or self._is_led():
             uses.note_woken(key, record)
             if len(uses.recent) > uses.recent_max:
                 self._trim_uses()

@@ -99,11 +99,11 @@ class Uses:
             self.recent[key] = (now_ms - self._step_ms) << 8 | count
 
     def of_overwritten(self, key: bytes, record: bytes, tick_ms: int) -> int:
-        """Returns the use of a resting key that is being written. A follower notes none, so the last tick stands in."""
+        """Returns the use of a resting key that is being written. A follower notes none, and passes its last tick."""
+        if tick_ms != 0 and self.rng is None:
+            return self.at(tick_ms)
         use = self.recent.get(key, 0)
-        if use != 0 and self._is_now(use):
-            return use
-        return use_in(record) if self.rng is not None or tick_ms == 0 else self.at(tick_ms)
+        return use if use != 0 and self._is_now(use) else max(use, use_in(record))
 
     def note_woken(self, key: bytes, record: bytes) -> None:
         use = use_in(record)

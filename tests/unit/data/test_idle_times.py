@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from makoredis.data import uses
+from makoredis.data.database import WAKING_USES
 from makoredis.data.effects import SetString
 from tests.unit.commands.test_module_bounds import access, run  # noqa: F401 - a fixture
 from tests.unit.data.test_resting import NOW_MS, rest
@@ -53,3 +54,23 @@ def test_a_key_that_no_command_has_used_is_idle_since_its_arrival_or_the_electio
     SetString(0, b"migrated", b"1").apply(space)
     access.now_ms += 25_000
     assert [run(access, f"OBJECT|IDLETIME {key}") for key in ("loaded", "migrated")] == [15, 5]
+
+
+@pytest.mark.parametrize("is_known", [False, True], ids=["unused since the start", "used"])
+@pytest.mark.parametrize(
+    ("command", "is_lrm"), [("GET k", True), ("GET k", False), ("SET k 2", False), ("INCR k", False)]
+)
+def test_a_command_that_is_no_use_keeps_the_idle_time_of_a_resting_key(access, command, is_lrm, is_known):  # noqa: F811
+    space, database, access.now_ms = access.space, access.database, NOW_MS + 10_000
+    SetString(0, b"k", b"1").apply(space)
+    space.note_time(NOW_MS, True)
+    if is_known:
+        run(access, "GET k")
+    space.config.uses_are_changes, database.notes_uses = is_lrm, is_lrm  # either the policy or NO-TOUCH
+    access.notes_absent = command != "GET k"
+    for _ in range(2 * WAKING_USES):
+        access.now_ms += 1000
+        space.note_time(access.now_ms, True)
+        rest(database, now_ms=access.now_ms)
+        run(access, command)
+        assert database.last_use(b"k", access.now_ms) == NOW_MS + 10_000 * is_known
