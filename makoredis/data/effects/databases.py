@@ -17,12 +17,16 @@ class FlushDatabase(Wire, tag=70):
     db: int
 
     def apply(self, space: Keyspace) -> Undo:
-        old = Database(self.db)
-        database = space.by_id[self.db]
-        database.exchange(old)
-        if database.disposal is not None:
-            database.disposal.add(old)
-        return _PutBackDatabase(old)
+        return _PutBackDatabase(take_content(space.by_id[self.db]))
+
+
+def take_content(database: Database) -> Database:
+    """Empties a database, and returns another one with its keys."""
+    old = Database(database.id)
+    database.exchange(old)
+    if database.disposal is not None:
+        database.disposal.add(old)
+    return old
 
 
 @record

@@ -7,14 +7,18 @@ both. Databases are named by their stored ids, so a replayed swap takes these ti
 """
 
 from bisect import bisect_left
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from makoredis.data import effects
 from makoredis.data.effects import Effect, FlushDatabase, SwapDatabases
 from makoredis.data.effects.base import PutBack
+from makoredis.data.effects.databases import take_content
 from makoredis.data.keyspace import Content, Database, Keyspace, kind_of
 from makoredis.data.slot_table import position_of
 from makoredis.data.values import TYPE_NAMES
+
+MOVED_KEYS = 1024
+"""A replayed flush packs the keys that it keeps in steps of about this many."""
 
 RowTimes = Mapping[tuple[int, bytes], int]
 """By stored id and key: how far the row that the key was loaded from goes."""
@@ -86,16 +90,28 @@ def _loaded_at(stored: int, key: bytes, rows: RowTimes, blocks: BlockTimes) -> i
 
 
 def _flush_older(space: Keyspace, effect: FlushDatabase, at: int, rows: RowTimes, blocks: BlockTimes) -> None:
-    """Empties a database except for what was loaded from rows or blocks that are as new as this effect or newer."""
+    """Empties a database except for what was loaded from rows or blocks that are as new as this effect or newer.
+
+    That may be all keys, so they are moved a few at a time, and take no more memory than before.
+    """
     database, stored = space.by_id[effect.db], space.stored_ids.of(effect.db)
     has_newer_block = any(ts >= at for _, _, ts in blocks.by_db.get(stored, ()))
-    keys = list(database.keys()) if has_newer_block else [key for db, key in rows if db == stored]
-    newer: list[tuple[bytes, Content, int]] = []
-    for key in keys:
+    old = take_content(database)
+    for key in _names(old) if has_newer_block else [key for db, key in rows if db == stored]:
         if _loaded_at(stored, key, rows, blocks) >= at:
-            value: Content | None = database.marked.get(key) or database.get(key)
+            value: Content | None = old.marked.get(key) or old.get(key)
             if value is not None:
-                newer.append((key, value, database.deadline(key)))
-    effect.apply(space)
-    for key, value, deadline_ms in newer:
-        PutBack(effect.db, key, value, deadline_ms).apply(space)
+                PutBack(effect.db, key, value, old.deadline(key)).apply(space)
+                old.remove(key)
+                if database.size % MOVED_KEYS == 0:
+                    space.pack_loaded()
+
+
+def _names(database: Database) -> Iterator[bytes]:
+    """Yields the keys of a database, which may lose keys meanwhile."""
+    for number in database.used_slots():
+        cursor, keys = database.scan_slot(number, 0, MOVED_KEYS)
+        yield from keys
+        while cursor != 0:
+            cursor, keys = database.scan_slot(number, cursor, MOVED_KEYS)
+            yield from keys

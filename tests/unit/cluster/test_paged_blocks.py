@@ -8,11 +8,13 @@ from zstandard import ZstdError
 
 from makoredis.data import blocks, sizes
 from makoredis.data.config import DataConfig
+from makoredis.data.effects import FlushDatabase
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.resting import compression, page, table
 from makoredis.data.resting.records import IS_COMPRESSED
-from makoredis.data.slot_table import POSITION_MAX
+from makoredis.data.slot_table import POSITION_MAX, position_of
 from makoredis.storage.blocks import BLOCK
+from makoredis.txn.state import rows
 from tests.recount import check_counts
 from tests.unit.cluster import test_block_rules as rules
 from tests.unit.cluster import test_shard_checkpointer
@@ -205,6 +207,20 @@ def test_no_dictionary_stays_on_the_disk_behind_its_keys(emptying):
     assert dictionary and sum(dictionary in row for row in world.engine.rows.values()) > 2
     settled(world, *emptying).twin()
     assert not any(dictionary in row for row in world.engine.rows.values())
+
+
+@pytest.mark.parametrize("tag", [b"", b"{a}"])
+def test_a_replayed_flush_keeps_the_keys_of_newer_blocks_packed(monkeypatch, tag):
+    """A crash has interrupted the first checkpoint behind a flush and a refill."""
+    monkeypatch.setattr(rows, "MOVED_KEYS", 20)
+    space, database = filled(400, lambda number: ("SET", tag + b"%d" % number, session(number), "PX", 1000 + number))
+    space.config.unpacked_keys, times, before = 10, rows.BlockTimes(), content(database)
+    times.add(0, 0, sorted(map(position_of, before))[299], 7)
+    rows.apply_unless_included(space, FlushDatabase(0), 5, {}, 7, times)
+    assert database.size == 300 and database.resting is not None and database.resting.table.count >= 280
+    assert content(database) == {key: each for key, each in before.items() if times.of(0, key)}
+    check_pages(database)
+    check_counts(space)
 
 
 def test_a_client_cannot_send_pages():
