@@ -4,7 +4,10 @@ import gc
 
 import makoredis.admin.archive.archiver
 import makoredis.admin.archive.restore
+import makoredis.admin.damage.salvage
 import makoredis.admin.feed.printing
+import makoredis.admin.from_redis.follow
+import makoredis.admin.from_redis.rdb_tool
 import makoredis.admin.makoctl
 import makoredis.admin.standby.switchover
 import makoredis.command_line
