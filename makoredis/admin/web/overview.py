@@ -84,6 +84,8 @@ class Layout:
     """Each unfinished takeover from Redis has a sentence here."""
     followers_min: int = 0
     """This is `min-replicas-to-write`."""
+    stalled_archives: dict[str, int] = field(default_factory=dict)
+    """By an archive's id, the seconds for which it has not advanced."""
 
     def voters_wanted(self, shard: int) -> int:
         if shard and self.replication_factor and not self.is_standalone:
@@ -294,6 +296,8 @@ def _defects(layout: Layout, nodes: list[Facts], shards: list[Facts], states: St
     if ids := [shard["id"] for shard in shards if shard["health"] == "under-replicated"]:
         yield f"{shard_names(ids)} {'is' if len(ids) == 1 else 'are'} under-replicated"
     yield from _lack_of_machines(layout, nodes)
+    for archive, seconds in sorted(layout.stalled_archives.items()):
+        yield f"the archive {archive} has been stalled for {seconds} s"
 
 
 def _wrong_clocks(layout: Layout, states: States) -> Iterator[str]:

@@ -151,6 +151,7 @@ def layout(server: Server) -> Layout:
         out_of_memory=server.eviction.pressure.full_nodes(),
         clocks_behind=node.clocks.behind(node.now()),
         followers_min=server.config.replicas_min,
+        stalled_archives=server.archives.stalled(),
     )
 
 

@@ -50,6 +50,8 @@ SAVE_SECONDS = 30.0
 LOOK_SECONDS = 0.2
 STEP_US_MIN = 500_000
 """A smaller step of the clock counts as skew between the nodes."""
+STALLED_MS = 60_000
+"""Health names an archive that is so far behind. A node that the archiver cannot reach is told within half of it."""
 HOLDS_MAX = 8
 CONSUMERS_MAX = 64
 IDLE_US = 5_000_000
@@ -204,6 +206,15 @@ class Archives:
             (b"archives", [self._archive_status(*pair) for pair in archives]),
             (b"consumers", [self._consumer_status(hold) for hold in self._consumers()]),
         ]
+
+    def stalled(self) -> dict[str, int]:
+        """Returns the seconds for which each stalled archive has not advanced, by its id.
+
+        Until its first full backup is complete, an archive is stalled only if its archiver is silent.
+        """
+        holds = {name: hold for name, hold in self._retention.holds.items() if not hold.is_consumer}
+        ages = {name: self._age_ms(h) if h.restorable_ts else self._idle_us(h) // 1000 for name, h in holds.items()}
+        return {name: age_ms // 1000 for name, age_ms in ages.items() if age_ms > STALLED_MS}
 
     def consumer_lags_ms(self) -> dict[str, int]:
         """Of the named consumers."""
