@@ -7,7 +7,7 @@ import sys
 from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import cache
-from itertools import chain
+from itertools import chain, count
 from unittest.mock import patch
 
 import pytest
@@ -28,6 +28,7 @@ settings.load_profile("makoredis")
 gc.set_threshold(700, 10, 100)
 
 ServerFactory = Callable[..., ServerProcess]
+_STATES = count()
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -62,6 +63,15 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         terminalreporter.section(f"slowest files, of {seconds.total():.0f} s in all")
         for name, total in seconds.most_common(25):
             terminalreporter.line(f"{total:.0f} s {name}")
+
+
+@pytest.fixture(autouse=True)
+def own_tool_state(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Tools remember no members from another test, and use no profile of the person who runs the tests."""
+    with patch.dict(os.environ, XDG_STATE_HOME=str(tmp_path_factory.getbasetemp() / f"state-{next(_STATES)}")):
+        for name in ("STATE_DIRECTORY", "MAKOREDIS_PROFILE", "MAKOREDIS_ADDRESSES"):
+            os.environ.pop(name, None)
+        yield
 
 
 @pytest.fixture(autouse=True)

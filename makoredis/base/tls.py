@@ -4,6 +4,7 @@ A `TlsSocket` is used like a plain one, so that whoever reads and writes need no
 steps, and `Greetings` sees to these.
 """
 
+import os
 import select
 import ssl
 import sys
@@ -13,6 +14,7 @@ from pathlib import Path
 from socket import MSG_PEEK, socket
 from typing import Any, Final, NamedTuple, Protocol, cast
 
+from makoredis.base import console
 from makoredis.base.record import record
 
 READABLE, WRITABLE = 1, 4
@@ -148,11 +150,29 @@ class TlsSettings:
     prefers_own_ciphers: bool = False
     dh_parameters: str = ""
 
+    def files(self) -> list[str]:
+        own = [self.certificate, self.key, self.client_certificate, self.client_key]
+        return [*own, self.authorities, self.authorities_directory]
+
+
+def files_version(paths: Iterable[str | None]) -> object:
+    """Returns a value that changes whenever one of the files is written or replaced, also behind a link."""
+    found = []
+    for path in filter(None, paths):
+        with suppress(OSError):
+            status = os.stat(path)
+            found.append((path, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns))
+    return found
+
 
 @record
 class Contexts:
     """One for each kind of connection. Without anybody who is trusted there are no nodes."""
 
+    settings: TlsSettings
+    has_peers: bool
+    version: object
+    """This is the `files_version` of the files that were read."""
     of_client: ssl.SSLContext
     of_caller: ssl.SSLContext | None = None
     of_called: ssl.SSLContext | None = None
@@ -166,12 +186,14 @@ class Expiry(NamedTuple):
 
 
 class Tls:
-    """How a process speaks TLS at present. `load` changes that for connections that are opened afterwards."""
+    """How a process speaks TLS at present. Changed settings and files apply to later connections."""
 
     def __init__(self) -> None:
         self.contexts: Contexts | None = None
         self.expiries: dict[str, Expiry] = {}
         """When the loaded certificates expire: `server`, `client`, and `ca` for the first of their issuers."""
+        self._problem = ""
+        """Why the changed files were last refused."""
 
     def load(self, settings: TlsSettings, *, has_peers: bool) -> None:
         """Reads the files.
@@ -187,11 +209,12 @@ class Tls:
         has_authorities = settings.authorities or settings.authorities_directory
         if not has_authorities and (has_peers or settings.asks_clients != "no"):
             raise BadTls("tls-ca-cert-file or tls-ca-cert-dir must be set to the trusted CA certificates")
+        source = (settings, has_peers, files_version(settings.files()))
         own = (settings.certificate, settings.key, settings.key_password)
         of_client = _context(ssl.PROTOCOL_TLS_SERVER, settings, own)
         modes = {"yes": ssl.CERT_REQUIRED, "optional": ssl.CERT_OPTIONAL, "no": ssl.CERT_NONE}
         of_client.verify_mode = modes[settings.asks_clients]
-        contexts = Contexts(of_client)
+        contexts = Contexts(*source, of_client)
         if has_authorities:
             of_caller = _context(ssl.PROTOCOL_TLS_SERVER, settings, own)
             of_caller.verify_mode = ssl.CERT_REQUIRED
@@ -200,27 +223,45 @@ class Tls:
                 own = (settings.client_certificate, settings.client_key, settings.client_key_password)
             of_called = _context(ssl.PROTOCOL_TLS_CLIENT, settings, own)
             of_called.check_hostname = False  # nodes are known by their certificates, wherever they are
-            contexts = Contexts(of_client, of_caller, of_called)
+            contexts = Contexts(*source, of_client, of_caller, of_called)
         self.contexts = contexts
-        self.expiries = _expiries(settings)
+        self.expiries, self._problem = _expiries(settings), ""
+
+    def refresh(self) -> None:
+        """Loads the files again if they have changed. While they are invalid, the loaded ones stay in use."""
+        loaded = self.contexts
+        if loaded is None or loaded.version == files_version(loaded.settings.files()):
+            return
+        try:
+            self.load(loaded.settings, has_peers=loaded.has_peers)
+        except BadTls as error:
+            if str(error) != self._problem:
+                console.log("warning", f"the changed TLS files are not loaded: {error}")
+            self._problem = str(error)
+        else:
+            console.log("info", "loaded the changed TLS files")
 
     def of_client(self, sock: socket) -> TlsSocket:
         """For a connection that a client has opened. Takes the socket's place. Raises: OSError when it is gone."""
+        self.refresh()
         assert self.contexts is not None
         return _wrapped(self.contexts.of_client, sock, is_server=True)
 
     def of_caller(self, sock: socket) -> TlsSocket:
         """The same for one that another node has opened."""
+        self.refresh()
         assert self.contexts is not None
         return _wrapped(self.contexts.of_caller, sock, is_server=True)
 
     def of_called(self, sock: socket) -> TlsSocket:
         """The same for one that this node has opened to another."""
+        self.refresh()
         assert self.contexts is not None
         return _wrapped(self.contexts.of_called, sock, is_server=False)
 
     def of_tools(self) -> ssl.SSLContext | None:
         """To ask other nodes as a client does, on sockets that may block; None: that is not configured."""
+        self.refresh()
         return None if self.contexts is None else self.contexts.of_called
 
 

@@ -7,6 +7,7 @@ Whatever is done to a node that is not in the state for it does nothing, so faul
 """
 
 import json
+import os
 import tempfile
 from copy import copy
 from itertools import count
@@ -21,6 +22,7 @@ class Driver:
         self.plan, self.nodes = plan, []
         self.may_be_finalized = "old-release" not in plan
         self.folder = Path(tempfile.mkdtemp(prefix=f"makoredis-{plan.driver}-{plan.seed}-"))
+        os.environ["XDG_STATE_HOME"] = str(self.folder / "state")  # tools remember no members from another run
         self._numbers = count(1)
         self.deadlines = None
         """Only the first cluster of a simulation has `Deadlines`."""

@@ -153,13 +153,13 @@ class Archiver:
 
     def _history(self, expected: str) -> str:
         """Waits for the node on the command line, and returns its cluster's."""
-        is_reported = False
+        reported = ""
 
         def on_retry(reason: str) -> None:
-            nonlocal is_reported
-            if not is_reported:
+            nonlocal reported
+            if reason != reported:
                 report("warning", f"{reason}; retrying")
-            is_reported = True
+            reported = reason
             if self._archive.stop.is_set():
                 raise Stopped
 

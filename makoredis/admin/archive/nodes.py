@@ -59,11 +59,11 @@ class Link:
         return _decode_description(self._ask(b"HOLD", encoded, REPLY_SECONDS))
 
     def try_hold(self, request: HoldRequest) -> Description | None:
-        """Reports a failure once, and its end."""
+        """Reports each new cause of a failure, and its end."""
         try:
             description = self.hold(request)
         except Refused as error:
-            if not self.failure:
+            if str(error) != self.failure:
                 self._report("warning", f"{self.address.place}: {error}; retrying")
             self.failure = str(error)
             return None

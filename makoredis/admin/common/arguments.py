@@ -140,6 +140,14 @@ def host(text: str) -> str:
     return name
 
 
+def hosts(text: str) -> str:
+    """One host, or several with commas between them."""
+    names = [host(word.strip() if "," in text else word) for word in text.split(",")]
+    if len(names) > 1 and not all(names):
+        raise argparse.ArgumentTypeError(f"'{text}' has an empty name; write hosts such as db1,db2,db3")
+    return ",".join(names)
+
+
 def port(text: str) -> int:
     """A TCP port. The resolver would take a larger number modulo 65,536."""
     with suppress(ValueError):

@@ -8,9 +8,13 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
-from typing import TypeVar
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
 
 from makoredis.admin.common.wire import TIMEOUT_SECONDS, Address, Refused, Wire, code_of, plain
+from makoredis.base.files import replace_file
 from makoredis.base.uptime import monotonic
 
 RETRY_SECONDS = 0.2
@@ -29,6 +33,13 @@ REFUSALS = ("ERR", *DENIALS)
 """No retry cures these errors."""
 
 T = TypeVar("T")
+
+
+class Members(msgspec.Struct):
+    """A service's file has this, as JSON."""
+
+    cluster_id: str
+    places: list[str]
 
 
 class AllRefused(Refused):
@@ -128,12 +139,32 @@ def member_addresses(
     address: Address, but: int | None = None, greet: Callable[[Wire], object] = lambda wire: None
 ) -> list[Address]:
     """Returns a login for each member that a node knows, except for the one with this id. Raises: Refused."""
+    status = local_status(address, greet)
+    places = {
+        node["id"]: place
+        for node in status["nodes"]
+        if (place := (address.tls and node["client_tls_address"]) or node["client_address"])
+    }
+    if address.members_file is not None and len(places) > 1 and status.get("cluster_id"):
+        _remember(address.members_file, Members(status["cluster_id"], [*places.values()]))
+    return [address.at(place) for node, place in places.items() if node != but]
+
+
+def local_status(address: Address, greet: Callable[[Wire], object] = lambda wire: None) -> Any:
+    """Returns a node's own view of its cluster. Raises: Refused."""
     with closing(Wire(address, LIST_SECONDS)) as wire:
         greet(wire)
         wire.ask(b"HELLO", b"3")
-        nodes = [node for node in plain(wire.ask(b"MAKO", b"STATUS", b"LOCAL"))["nodes"] if node["id"] != but]
-    places = [(address.tls and node["client_tls_address"]) or node["client_address"] for node in nodes]
-    return [address.at(place) for place in places if place]
+        return plain(wire.ask(b"MAKO", b"STATUS", b"LOCAL"))
+
+
+def _remember(file: Path, members: Members) -> None:
+    """A tool works without the file, so a folder that cannot be written is no error."""
+    content = msgspec.json.encode(members)
+    with suppress(OSError):
+        if not file.exists() or file.read_bytes() != content:
+            file.parent.mkdir(0o700, parents=True, exist_ok=True)
+            replace_file(file, content, 0o600)
 
 
 def first_of(codes: tuple[str, ...], failures: Iterable[str]) -> str:

@@ -3,7 +3,7 @@
 import argparse
 import ssl
 
-from makoredis.admin.common.wire import Refused
+from makoredis.admin.common.wire import TlsFiles
 
 
 def add_options(parser: argparse.ArgumentParser, prefix: str = "") -> None:
@@ -15,7 +15,7 @@ def add_options(parser: argparse.ArgumentParser, prefix: str = "") -> None:
     parser.add_argument(f"--{prefix}insecure", action="store_true", help="do not verify the server's certificate")
 
 
-def tls_of(options: argparse.Namespace, prefix: str = "") -> ssl.SSLContext | None:
+def tls_of(options: argparse.Namespace, prefix: str = "") -> TlsFiles | None:
     """What they say; None for a connection in the clear.
 
     The system's authorities sign for anybody, so with them the certificate must name the host. An authority given with
@@ -27,7 +27,8 @@ def tls_of(options: argparse.Namespace, prefix: str = "") -> ssl.SSLContext | No
     has_tls, is_insecure, cacert, cert, key = (getattr(options, name, None) for name in names)
     if not has_tls:
         return None
-    try:
+
+    def build() -> ssl.SSLContext:
         context = ssl.create_default_context(cafile=cacert)
         context.check_hostname = not cacert and not is_insecure
         if cacert:
@@ -36,10 +37,9 @@ def tls_of(options: argparse.Namespace, prefix: str = "") -> ssl.SSLContext | No
             context.verify_mode = ssl.CERT_NONE
         if cert is not None:
             context.load_cert_chain(cert, key)
-    except OSError as error:
-        files = ", ".join(filter(None, (cacert, cert, key)))
-        raise Refused(f"{files}: {error.strerror or error}") from None
-    return context
+        return context
+
+    return TlsFiles(build, (cacert, cert, key))
 
 
 def words_of(options: argparse.Namespace, prefix: str, new_prefix: str) -> list[str]:

@@ -3,13 +3,17 @@
 import os
 import socket
 import ssl
-from collections.abc import Sequence
+import sys
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from itertools import count
+from pathlib import Path
 from typing import Any, cast
 
+from makoredis.base import console
 from makoredis.base.addresses import address_text, read_address
 from makoredis.base.record import record
+from makoredis.base.tls import files_version
 from resp.decode import ReplyError, ReplyParser
 from resp.encode import encode_command
 from resp.replies import BigNumber, Boolean, Double, Error, Map, Reply, SetReply, Simple, Verbatim
@@ -50,6 +54,35 @@ class NoServer(NoReply):
     """The connection could not be made."""
 
 
+class TlsFiles:
+    """A tool's TLS context, which is built again when its files change. Threads may share it."""
+
+    def __init__(self, build: Callable[[], ssl.SSLContext], paths: Sequence[str | None]) -> None:
+        """Raises: Refused for files that cannot be used."""
+        self._build, self._paths, self._problem = build, paths, ""
+        self._loaded = self._load()
+
+    def context(self) -> ssl.SSLContext:
+        """Returns the context of the last files that were valid."""
+        if self._loaded[0] != files_version(self._paths):
+            try:
+                self._loaded, self._problem = self._load(), ""
+            except Refused as error:
+                if str(error) != self._problem:
+                    print(console.line("warning", f"the changed TLS files are not loaded: {error}"), file=sys.stderr)
+                self._problem = str(error)
+        return self._loaded[1]
+
+    def wrap_socket(self, sock: socket.socket, *, server_hostname: str) -> ssl.SSLSocket:
+        return self.context().wrap_socket(sock, server_hostname=server_hostname)
+
+    def _load(self) -> tuple[object, ssl.SSLContext]:
+        try:
+            return files_version(self._paths), self._build()
+        except OSError as error:
+            raise Refused(f"{', '.join(filter(None, self._paths))}: {error.strerror or error}") from None
+
+
 @record
 class Address:
     """Which server, and as whom."""
@@ -60,8 +93,10 @@ class Address:
     user: str
     password: str
     """Empty = don't log in, if the user is the default one."""
-    tls: ssl.SSLContext | None = None
+    tls: TlsFiles | ssl.SSLContext | None = None
     """None = in the clear. A Unix socket never has TLS."""
+    members_file: Path | None = None
+    """Where a service remembers the members (`seeds`)."""
 
     @property
     def place(self) -> str:

@@ -22,7 +22,7 @@ from typing import Any
 from makoredis.admin.archive import commands as archive_commands
 from makoredis.admin.common.client import Client, Failure, NotYet, Status, await_node
 from makoredis.admin.common.cluster import RETRY_SECONDS, attempts
-from makoredis.admin.common.connection_options import address_of
+from makoredis.admin.common.connection_options import address_of, addresses_of
 from makoredis.admin.common.wire import Address, Failed, Refused
 from makoredis.admin.ctl import balancing, resharding, verifying
 from makoredis.admin.ctl.options import parse
@@ -36,6 +36,8 @@ _ON_MEMBERS = ("remove", "drain", "undrain", "transfer", "promote")
 _PLANNED = ("add", "replace", "promote", "spread")
 """These are done when the planner has given the nodes their share."""
 _ON_FILES = ("backup", "check", "restore", *archive_commands.COMMANDS)
+_OFFLINE = ("check", "archive-status")
+_SERVICES = ("archive", "changes", "serve-replicas")
 _LAGGING = "not caught up"
 
 
@@ -414,9 +416,12 @@ def main(arguments: list[str] | None = None) -> int:
     """Runs what the command line says. Returns the exit status."""
     options = parse(arguments)
     try:
-        address = address_of(options)
+        is_offline, is_service = options.command in _OFFLINE, options.command in _SERVICES
+        address = addresses_of(options)[0] if is_offline else address_of(options, is_service=is_service)
     except Refused as failure:
         return _fail(str(failure), 1, as_json=options.json)
+    except KeyboardInterrupt:
+        return _fail("interrupted", 128 + signal.SIGINT, as_json=options.json)
     client = Client(address, options.timeout)
     try:
         result = _files(address, options) if options.command in _ON_FILES else run(client, options)

@@ -23,7 +23,7 @@ from typing import IO
 import trio
 
 from makoredis.admin.archive.archive import Stopped, report
-from makoredis.admin.common.wire import Address, Failed, Refused
+from makoredis.admin.common.wire import Address, Failed, Refused, TlsFiles
 from makoredis.admin.feed.feed import TEMPORARY_US, DamagedKeys, Feed, OtherCluster, Subscription, Unreachable
 from makoredis.admin.feed.replica_forms import ReplicaForms, Unsupported
 from makoredis.base.addresses import address_text
@@ -137,7 +137,7 @@ class _Master:
         self._scope.cancel()
 
     async def serve(self, socket: trio.SocketStream) -> None:
-        stream = socket if self._tls is None else trio.SSLStream(socket, self._tls, server_side=True)
+        stream = socket if self._tls is None else trio.SSLStream(socket, self._tls.context(), server_side=True)
         try:
             link = _Link(stream, *socket.socket.getpeername()[:2])
             with trio.fail_after(HANDSHAKE_SECONDS) as limit:
@@ -371,22 +371,23 @@ def _text(group: BaseException) -> str:
     return _text(group.exceptions[0]) if isinstance(group, BaseExceptionGroup) else str(group)
 
 
-def _tls(options: argparse.Namespace) -> ssl.SSLContext | None:
-    """Raises: Failed."""
+def _tls(options: argparse.Namespace) -> TlsFiles | None:
+    """Raises: Failed, Refused."""
     files = [options.replica_cert, options.replica_key, options.replica_cacert]
     if not any(files):
         return None
     if not options.replica_cert:
         raise Failed("TLS for replicas needs --replica-cert")
-    try:
+
+    def build() -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(options.replica_cert, options.replica_key)
         if options.replica_cacert:
             context.load_verify_locations(options.replica_cacert)
             context.verify_mode = ssl.CERT_REQUIRED
-    except OSError as error:
-        raise Failed(f"{', '.join(filter(None, files))}: {error.strerror or error}") from None
-    return context
+        return context
+
+    return TlsFiles(build, files)
 
 
 def serve(address: Address, options: argparse.Namespace) -> None:

@@ -22,6 +22,7 @@ from types import FrameType
 from makoredis.admin.common.arguments import directory, server, size
 from makoredis.admin.common.progress import Progress, write_quietly
 from makoredis.admin.common.protection import is_open, open_copy
+from makoredis.admin.common.seeds import first_responding
 from makoredis.admin.common.tls_options import add_options, tls_of
 from makoredis.admin.common.wire import READ_BYTES, Address, Failed, Refused, Wire, plain
 from makoredis.admin.cutover.sentinels import HELLO_CHANNEL, Sentinels, refuse_if_watched, watched
@@ -57,15 +58,16 @@ CLOCK_SLACK_MS = 1000
 def main(arguments: list[str]) -> int:
     """Runs `follow …` until SIGINT or SIGTERM. Returns the exit status."""
     options = _parser().parse_args(arguments)
-    host, port = options.source
+    host, port = options.source[0]
 
     def run() -> str:
         password, tls = os.environ.get("REDISCLI_AUTH", ""), tls_of(options, "source-")
-        source, target = Address(host, port, options.source_user, password, tls), address_of(options)
+        source = first_responding([Address(at[0], at[1], options.source_user, password, tls) for at in options.source])
+        target = address_of(options, is_service=True)
         sentinels = None
         if options.master_name is not None:
             word = os.environ.get("MAKOREDIS_SENTINEL_PASSWORD", "")
-            sentinels = Sentinels(Address(host, port, options.sentinel_user, word, tls), options.master_name)
+            sentinels = Sentinels(replace(source, user=options.sentinel_user, password=word), options.master_name)
             source = sentinels.master(source)
         cuts_over = options.cut_over or sentinels is not None
         if options.users and not target.logs_in and source.user == target.user:  # it is about to get that password
@@ -77,6 +79,8 @@ def main(arguments: list[str]) -> int:
         compare_kinds(source, target)
         with tempfile.TemporaryDirectory(prefix="makoredis-", dir=options.folder) as folder:
             if not (options.resume_only or following.is_meant(source, target)):
+                if len(options.source) > 1 and sentinels is None:
+                    raise Failed(f"{source.place} is no running makoredis; a Redis is named by one address")
                 if not options.users and source.logs_in and not is_open(source) and is_open(target):
                     raise open_copy(target, offers_users=True)
                 follower = Follower(source, target, Path(folder), options.timeout or 0.0)
@@ -100,7 +104,8 @@ def _parser() -> argparse.ArgumentParser:
         description="Copy all keys of a running Redis or makoredis, then replicate its writes until Ctrl-C. "
         "The copy of a makoredis is a read-only standby, which resumes after any stop.",
     )
-    parser.add_argument("source", metavar="HOST:PORT", type=_place, help="the source, its socket, or a Sentinel")
+    source = "the source, its socket, or a Sentinel; several nodes of a makoredis or Sentinels, with commas"
+    parser.add_argument("source", metavar="HOST:PORT", type=_places, help=source)
     name = "take over the master of this name from the Sentinel at HOST:PORT; it implies --cut-over"
     parser.add_argument("--master-name", metavar="NAME", help=name)
     login = "ACL user on the Sentinels; password: $MAKOREDIS_SENTINEL_PASSWORD"
@@ -130,6 +135,10 @@ def _parser() -> argparse.ArgumentParser:
     add_options(parser, "source-")
     add_server_options(parser)
     return parser
+
+
+def _places(text: str) -> list[tuple[str, int]]:
+    return [server(text)] if text.startswith(("/", ".", "~")) else [_place(word) for word in text.split(",")]
 
 
 def _place(text: str) -> tuple[str, int]:

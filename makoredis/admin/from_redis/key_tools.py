@@ -22,9 +22,9 @@ def add_server_options(parser: argparse.ArgumentParser) -> None:
     parser.set_defaults(**connection_options.defaults())
 
 
-def address_of(options: argparse.Namespace) -> Address:
-    """Returns the makoredis server, after waiting for it. Raises: Refused for TLS files that cannot be used."""
-    address = connection_options.address_of(options)
+def address_of(options: argparse.Namespace, *, is_service: bool = False) -> Address:
+    """Returns the makoredis server, after waiting for it. Raises: Refused."""
+    address = connection_options.address_of(options, is_service=is_service)
     if options.timeout is not None:
         await_node(address, options.timeout, "makoredis")
     return address

@@ -23,7 +23,7 @@ def add_parsers(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
     switch.add_argument("--node-log-max", type=arguments.size, default=_NODE_LOG_MAX, metavar="BYTES", help=bound)
     promote = add("promote-standby", "let a standby take writes, and show up to when it has its source's")
     promote.add_argument("--force", action="store_true", help="also if its copy is incomplete, or its source runs")
-    user = "ACL user on the source; password: $REDISCLI_AUTH (default: the same login as at the standby)"
+    user = "ACL user on the source; password: $REDISCLI_AUTH (default: the standby's login, but not a profile's)"
     for parser in (switch, promote):
         parser.add_argument("--source-user", help=user)
         tls_options.add_options(parser, "source-")
@@ -40,7 +40,8 @@ def run(address: Address, options: argparse.Namespace) -> Outcome:
     from makoredis.admin.standby import promotion
     from makoredis.admin.standby.switchover import Options, Switchover
 
-    user, password = options.source_user or address.user, os.environ.get("REDISCLI_AUTH", address.password)
+    shared = replace(address, user="default", password="") if options.has_profile else address
+    user, password = options.source_user or shared.user, os.environ.get("REDISCLI_AUTH", shared.password)
     login = replace(address, user=user, password=password, tls=tls_options.tls_of(options, "source-") or address.tls)
     if options.command == "promote-standby":
         return promotion.run(address, login, options.timeout, is_forced=options.force)
@@ -52,7 +53,8 @@ def run(address: Address, options: argparse.Namespace) -> Outcome:
 def follow_options(options: argparse.Namespace) -> tuple[str, ...]:
     """Returns a switchover's options as `follow` needs them afterwards, when the two sides have changed places."""
     words: list[str] = []
-    for flag, user in (("--user", options.source_user or options.user), ("--source-user", options.user)):
+    shared_user = None if options.has_profile else options.user
+    for flag, user in (("--user", options.source_user or shared_user), ("--source-user", options.user)):
         if user not in (None, "", "default"):
             words += [flag, user]
     words += tls_options.words_of(options, "source-", "") or tls_options.words_of(options, "", "")

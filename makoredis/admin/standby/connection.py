@@ -75,7 +75,7 @@ class Standby:
     def address(self) -> Address:
         """Its connections go to any node, and may write if the mark is this process's."""
         seed = self.seed
-        return _AnyNode(seed.host, seed.port, seed.user, seed.password, seed.tls, self)
+        return _AnyNode(seed.host, seed.port, seed.user, seed.password, seed.tls, standby=self)
 
     def set_mark(self, mark: Mark | None) -> None:
         """With a new token, which fences all earlier connections."""

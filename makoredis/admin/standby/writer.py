@@ -51,7 +51,7 @@ class Writer:
         self._select = (b"SELECT", b"%d" % standby.mark.database)
         self._stored: Reply = None
         self._client = ClusterClient(standby.address, REPLY_SECONDS, lambda wire: wire.ask_all([_RESTORE]))
-        self._report_due = 0.0
+        self._report_due, self._reported = 0.0, ""
 
     def close(self) -> None:
         self._client.close()
@@ -157,8 +157,8 @@ class Writer:
             raise
 
     def _report(self, reason: str) -> None:
-        if monotonic() >= self._report_due:
-            self._report_due = monotonic() + REPORT_SECONDS
+        if monotonic() >= self._report_due or reason != self._reported:
+            self._report_due, self._reported = monotonic() + REPORT_SECONDS, reason
             report("warning", f"the standby takes no writes: {reason}; retrying")
 
     # -- one attempt

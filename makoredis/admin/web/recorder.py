@@ -101,6 +101,7 @@ class Recorder:
     def _look(self, now: float) -> None:
         self.readiness.look()
         self._pings.send()
+        self._server.config.tls.refresh()
         self._warn_of_certificates(now)
         self._log_durability()
         for kind, text in self._observer.observe(probe.observation(self._server)):
@@ -124,7 +125,7 @@ class Recorder:
         self._warned = {name: (each.at - now) // 86400 for name, each in expiries.items() if now > each.warning_at}
         for name, days in self._warned.items() - warned.items():
             end = f"{'expired' if days < 0 else 'expires'} at {console.time_text(expiries[name].at)}"
-            console.log("warning", f"the {name} certificate {end}; renew it, and run CONFIG SET tls-cert-file")
+            console.log("warning", f"the {name} certificate {end}; renew it")
 
     def _watermark_lag_us(self) -> int:
         """An idle shard's watermark stands still. The next write must not show that whole pause as lag."""

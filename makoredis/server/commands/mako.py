@@ -93,6 +93,7 @@ def local_status(server: "Server") -> Map:
     return Map(
         [
             (b"cluster", server.node.settings.cluster.encode()),
+            (b"cluster_id", server.node.identity.cluster_id.encode()),
             (b"answered_by", status.node),
             (b"leader", main.leader),
             (b"term", main.term),
