@@ -61,7 +61,7 @@ class ChangeFeed:
         options: Any = transport.reachable_node()
         is_tls = options.get("connection_class") is redis.SSLConnection
         tls: Any = is_tls or None  # it only chooses among the members' addresses
-        node = _Node(options.get("host", "localhost"), options.get("port", 0), "default", "", tls, options)
+        node = _Node(options.get("host", "localhost"), options.get("port", 0), "default", "", tls, options=options)
         self._transport = transport
         self._feed = Feed(node, wanted, options.get("socket_timeout") or PATIENCE_SECONDS, _report)
         self._ready: deque[Change] = deque()
