@@ -16,14 +16,17 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: a shard has no leader, no majority or no disk space"
-          description: Run `makoctl health` at several nodes. One that is cut off from the others reports this too.
+          description: &advice >-
+            {{ range printf "group by (cause, consequence, next_step) (makoredis_health_reason{job=%q})" $labels.job | query | sortByLabel "cause" -}}
+            [{{ .Labels.cause }}] {{ .Labels.consequence }} {{ .Labels.next_step }}
+            {{ end }}`makoctl health` names the nodes and shards.
       - alert: MakoredisDegraded
         expr: max by (job) (makoredis_health{verdict="degraded"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} is degraded"
-          description: "`makoctl health` gives the reasons."
+          description: *advice
       - alert: MakoredisUnderReplicated
         expr: max by (job) (makoredis_shards_under_replicated) > 0
         # Longer than dead_after_ms and the healing that follows.
@@ -31,7 +34,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: {{ $value }} shards lack a replica"
-          description: Stop no further node. `makoctl plan` says whether and when the replicas are rebuilt.
+          description: *advice
       - alert: MakoredisNodeNotScraped
         # If no node answers, there is no verdict. Change the pattern if your jobs have other names.
         expr: up{job=~".*makoredis.*"} == 0
@@ -94,7 +97,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the {{ $labels.certificate }} certificate expires soon, or has expired"
-          description: Replace the file, and load it with `CONFIG SET tls-cert-file PATH`.
+          description: Renew it, for example with `makoredis init --renew`, and replace the file. The node loads it by itself.
       - alert: MakoredisDiskFilling
         expr: makoredis_disk_free_bytes < 2 * makoredis_disk_free_bytes_min + makoredis_store_disk_bytes
         for: 5m

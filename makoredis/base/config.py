@@ -178,10 +178,10 @@ class FileConfig:
         return port and (node.announce_tls_port or (0 if node.port else node.announce_port) or port)
 
     def node(self, name: str) -> NodeConfig:
-        """Raises: ConfigError for a name that is not in the file."""
-        for node in self.nodes:
-            if node.name == name:
-                return node
+        """Finds a node by its name, or else by its id, which health and the log use. Raises: ConfigError."""
+        by_name = {str(node.id): node for node in self.nodes} | {node.name: node for node in self.nodes}
+        if name in by_name:
+            return by_name[name]
         known = ", ".join(node.name for node in self.nodes)
         raise ConfigError(f"{self.path}: there is no node '{name}'; the file has: {known}")
 

@@ -3,6 +3,7 @@
 import argparse
 import sys
 from collections.abc import Callable, Iterator
+from itertools import zip_longest
 from math import ceil
 from typing import Any
 
@@ -48,7 +49,12 @@ def run(client: Sender, options: argparse.Namespace) -> Facts:
 
 
 def health_lines(health: Facts) -> list[str]:
-    return [f"{health['verdict']}:", *(f"  {reason}" for reason in health["reasons"])]
+    lines = [f"{health['verdict']}:"]
+    for reason, advice in zip_longest(health["reasons"], health.get("advice", ())):
+        lines.append(f"  {reason}")
+        if advice is not None:
+            lines += [f"    {advice['consequence']}", f"    Next: {advice['next_step']}"]
+    return lines
 
 
 def outage_lines(plan: Facts) -> Iterator[str]:

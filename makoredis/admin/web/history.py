@@ -39,7 +39,7 @@ class History:
 
 
 def charts(histories: Mapping[int, History], up: Collection[int], since: int) -> dict[str, Any]:
-    """Columns with one value per time; None where nothing was measured.
+    """Columns with one value per time; None where nothing was measured, or where a node's share is unknown.
 
     The newest interval is left out until all nodes that are `up` have reported it: its sums would be too low.
     """
@@ -48,7 +48,7 @@ def charts(histories: Mapping[int, History], up: Collection[int], since: int) ->
     start = min((at for history in histories.values() for at in history.samples), default=end)
     start = max(start, since - since % SAMPLE_SECONDS, end - HISTORY_SECONDS)
     times = range(start, end + 1, SAMPLE_SECONDS)
-    rows = [[history.samples[at] for history in histories.values() if at in history.samples] for at in times]
+    rows = [_complete_row(histories, at) for at in times]
     percentiles = [_percentiles_ms(row) for row in rows]
     return {
         "time": list(times),
@@ -62,6 +62,13 @@ def charts(histories: Mapping[int, History], up: Collection[int], since: int) ->
             for node, history in sorted(histories.items())
         },
     }
+
+
+def _complete_row(histories: Mapping[int, History], at: int) -> list[Sample]:
+    """Returns the samples of one time, or none if a node that was running then has died with its own."""
+    samples = {node: history.samples[at] for node, history in histories.items() if at in history.samples}
+    is_complete = all(peer in samples for sample in samples.values() for peer in sample.peers)
+    return list(samples.values()) if is_complete else []
 
 
 def _percentiles_ms(samples: list[Sample]) -> tuple[float | None, float | None]:

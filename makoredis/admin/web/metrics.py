@@ -225,6 +225,9 @@ def _health(health: Facts) -> Iterator[str]:
     """Yields the verdict on the whole cluster, as this node has judged it. Shard 0 counts as a shard."""
     verdicts = {verdict: verdict == health["verdict"] for verdict in ("healthy", "degraded", "unavailable")}
     yield _labelled("makoredis_health", "1 for the cluster's present verdict", "verdict", verdicts)
+    yield _head("makoredis_health_reason", "1 for each kind of reason that the verdict has")
+    for labels in {",".join(f'{name}="{_escaped(text)}"' for name, text in each.items()) for each in health["advice"]}:
+        yield f"makoredis_health_reason{{{labels}}} 1.0\n"
     for name in ("nodes_down", "shards_unavailable", "shards_under_replicated"):
         yield _one(f"makoredis_{name}", len(health[name]))
     yield _one("makoredis_replica_moves", health["replica_moves"], "Shards whose replicas are moving")

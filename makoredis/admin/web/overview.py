@@ -11,8 +11,10 @@ A shard's replicas are those of its own configuration. Nothing assumes that ever
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import field
+from itertools import zip_longest
 from typing import Any
 
+from makoredis.admin.web.advice import Cause
 from makoredis.admin.web.reports import NodeState, ReplicaState, ShardState, Vitals
 from makoredis.base.record import fields_of, record
 from makoredis.placement.model import Labels
@@ -21,14 +23,16 @@ NAMES_MAX = 6
 """Of shards or nodes in one reason."""
 STALLED_US = 5_000_000
 """A watermark that is older holds up replies for longer than any election does."""
+_ALL_WELL = "all nodes are up, and every shard has a leader and all its replicas"
 _OUTAGES = {
-    "no majority": "no majority of replicas is up",
-    "no leader": "there is no leader",
-    "no disk space": "no replica has disk space to write",
+    "no majority": (Cause.NO_MAJORITY, "no majority of replicas is up"),
+    "no leader": (Cause.NO_LEADER, "there is no leader"),
+    "no disk space": (Cause.NO_DISK_SPACE, "no replica has disk space to write"),
 }
 
 Facts = dict[str, Any]
 States = Mapping[int, NodeState]
+Reasons = Iterator[tuple[Cause, str]]
 
 
 @record
@@ -114,7 +118,8 @@ def overview(layout: Layout, states: States) -> Facts:
         "upgrade_reminder": layout.upgrade_reminder,
         "standby_of": layout.standby_of,
         "verdict": verdict,
-        "reasons": reasons or ["all nodes are up, and every shard has a leader and all its replicas"],
+        "reasons": [text for _, text in reasons] or [_ALL_WELL],
+        "advice": [cause.facts() for cause, _ in reasons],
         "nodes": nodes,
         "shards": shards,
     }
@@ -127,6 +132,7 @@ def summary(facts: Facts) -> Facts:
     return {
         "verdict": facts["verdict"],
         "reasons": facts["reasons"],
+        "advice": facts["advice"],
         "answered_by": facts["node"],
         "nodes_down": [node["id"] for node in facts["nodes"] if node["health"] == "down"],
         "shards_unavailable": [shard["id"] for shard in shards if shard["outage"]],
@@ -178,6 +184,8 @@ def _node(member: Member, health: str, states: States, shards: list[Facts]) -> F
         facts[name] = getattr(state, name, None)
     for name in ("accounts", "snapshot_lag_us", "is_slow"):
         facts[name] = getattr(state, name, None)
+    has_console = state is not None and state.http_port and member.address
+    facts["console"] = f"{facts['address'].rpartition(':')[0]}:{states[member.id].http_port}" if has_console else None
     facts["cold"] = None if state is None or state.cold is None else fields_of(state.cold)
     vitals = None if state is None else state.vitals
     facts["vitals"] = vitals and fields_of(vitals) | {"slow_commands": _slow_commands(vitals, states)}
@@ -254,19 +262,19 @@ def _replica(replica: ReplicaState, leader: int | None, node_health: str) -> Fac
     return {"node": replica.node, "role": role, "health": health, "lag": replica.lag}
 
 
-def _outages(layout: Layout, shards: list[Facts]) -> Iterator[str]:
+def _outages(layout: Layout, shards: list[Facts]) -> Reasons:
     if all(member.id != layout.node for member in layout.members):
-        yield f"node {layout.node} is not a member of a cluster"
+        yield Cause.NO_MEMBER, f"node {layout.node} is not a member of a cluster"
         return
     if layout.refuses_writes:
-        yield f"node {layout.node}: {layout.problem}"
-    for outage, text in _OUTAGES.items():
+        yield Cause.NODE_REFUSES, f"node {layout.node}: {layout.problem}"
+    for outage, (cause, text) in _OUTAGES.items():
         if ids := [shard["id"] for shard in shards if shard["outage"] == outage]:
-            yield f"{text} for {shard_names(ids)}"
+            yield cause, f"{text} for {shard_names(ids)}"
     serving = [shard for shard in shards if shard["id"] and not shard["outage"] and shard["phase"] != "starting"]
     if ids := [shard["id"] for shard in serving if _followers(shard) < layout.followers_min]:
         lack = f"fewer followers with data are up than min-replicas-to-write ({layout.followers_min})"
-        yield f"writes to {shard_names(ids)} are refused, because {lack}"
+        yield Cause.FEW_FOLLOWERS, f"writes to {shard_names(ids)} are refused, because {lack}"
 
 
 def _followers(shard: Facts) -> int:
@@ -275,46 +283,52 @@ def _followers(shard: Facts) -> int:
     return sum(each["health"] not in ("down", "behind") for each in others)
 
 
-def _defects(layout: Layout, nodes: list[Facts], shards: list[Facts], states: States) -> Iterator[str]:
-    for health, text in (("down", "down"), ("unreachable", "not responding to this node")):
+def _defects(layout: Layout, nodes: list[Facts], shards: list[Facts], states: States) -> Reasons:
+    down = Cause.NODE_MISSING if any(shard["outage"] for shard in shards) else Cause.NODE_DOWN
+    unreachable = ("unreachable", Cause.NODE_UNREACHABLE, "not responding to this node")
+    for health, cause, text in (("down", down, "down"), unreachable):
         if ids := [node["id"] for node in nodes if node["health"] == health]:
-            yield f"{_names('node', ids)} {'is' if len(ids) == 1 else 'are'} {text}"
+            yield cause, f"{_names('node', ids)} {'is' if len(ids) == 1 else 'are'} {text}"
     if layout.problem and not layout.refuses_writes:
-        yield f"node {layout.node}: {layout.problem}"
-    yield from layout.repairs
-    yield from (text for state in states.values() for text in state.problems or ())
+        yield Cause.NODE_NOT_VOTING, f"node {layout.node}: {layout.problem}"
+    yield from ((Cause.DAMAGE, text) for text in layout.repairs)
+    for state in states.values():
+        for text, name in zip_longest(state.problems or (), state.causes or ()):
+            yield Cause.__members__.get(name, Cause.NODE_PROBLEM), text
     if ids := [node["id"] for node in nodes if node["is_disk_full"]]:
-        yield f"the disk is full on {_names('node', ids)}"
+        yield Cause.DISK_FULL, f"the disk is full on {_names('node', ids)}"
     if layout.standby_problem:
-        yield layout.standby_problem
-    yield from layout.takeovers
+        yield Cause.STANDBY, layout.standby_problem
+    yield from ((Cause.UNFINISHED_COPY, text) for text in layout.takeovers)
     if layout.out_of_memory and not layout.standby_of:
-        yield f"writes are refused, because the data is at maxmemory on {_names('node', layout.out_of_memory)}"
+        full = _names("node", layout.out_of_memory)
+        yield Cause.OUT_OF_MEMORY, f"writes are refused, because the data is at maxmemory on {full}"
     yield from _wrong_clocks(layout, states)
     if (lag_us := min(state.watermark_lag_us for state in states.values())) > STALLED_US:
-        yield f"writes have not become final for {lag_us // 1_000_000} s"
+        yield Cause.STALLED_WRITES, f"writes have not become final for {lag_us // 1_000_000} s"
     if ids := [shard["id"] for shard in shards if shard["health"] == "under-replicated"]:
-        yield f"{shard_names(ids)} {'is' if len(ids) == 1 else 'are'} under-replicated"
+        yield Cause.UNDER_REPLICATED, f"{shard_names(ids)} {'is' if len(ids) == 1 else 'are'} under-replicated"
     yield from _lack_of_machines(layout, nodes)
     for archive, seconds in sorted(layout.stalled_archives.items()):
-        yield f"the archive {archive} has been stalled for {seconds} s"
+        yield Cause.STALLED_ARCHIVE, f"the archive {archive} has been stalled for {seconds} s"
 
 
-def _wrong_clocks(layout: Layout, states: States) -> Iterator[str]:
+def _wrong_clocks(layout: Layout, states: States) -> Reasons:
     """Nodes whose clocks differ do not exchange reports. The minority is taken to be wrong."""
     ahead = {node for state in states.values() for node in state.refused_clocks}
     for nodes, way, opposite in ((ahead, "ahead", "behind"), ({*layout.clocks_behind}, "behind", "ahead")):
         ids = sorted((nodes & {member.id for member in layout.members}) - states.keys())
         if 2 * len(ids) > len(layout.members):
-            yield f"the clock is too far {opposite} on {_names('node', sorted(states))}"
+            yield Cause.CLOCK, f"the clock is too far {opposite} on {_names('node', sorted(states))}"
         elif ids:
-            yield f"the clock is too far {way} on {_names('node', ids)}"
+            yield Cause.CLOCK, f"the clock is too far {way} on {_names('node', ids)}"
 
 
-def _lack_of_machines(layout: Layout, nodes: list[Facts]) -> Iterator[str]:
+def _lack_of_machines(layout: Layout, nodes: list[Facts]) -> Reasons:
     machines = len({node["machine"] or node["id"] for node in nodes if not (node["is_observer"] or node["is_leaving"])})
     if 0 < machines < layout.replication_factor and not layout.is_standalone:
-        yield f"replication factor {layout.replication_factor} needs as many machines, and the cluster has {machines}"
+        factor = layout.replication_factor
+        yield Cause.FEW_MACHINES, f"replication factor {factor} needs as many machines, and the cluster has {machines}"
 
 
 def shard_names(ids: list[int]) -> str:

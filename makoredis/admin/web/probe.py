@@ -1,13 +1,10 @@
 """Reads a running node's state for the console. Everything here runs on the node's loop, and wakes no group."""
 
-from heapq import nlargest
-from itertools import islice
-
+from makoredis.admin.web.advice import Cause
 from makoredis.admin.web.events import Observation
 from makoredis.admin.web.overview import Layout, Member, ShardSlots
 from makoredis.admin.web.reports import (
     HISTORY_SECONDS,
-    SLOW_COMMANDS_MAX,
     ColdState,
     NodeState,
     ReplicaState,
@@ -38,8 +35,6 @@ from makoredis.version import VERSION
 
 _STATE_TABLES = (b"k", b"s", b"p", b"w", b"q")
 """Rows, their values, and pages (`storage.layout`)."""
-SLOW_ENTRIES_MAX = 128
-"""The slowest commands are chosen among this many of the slow log's newest entries."""
 
 
 @record
@@ -61,14 +56,12 @@ def totals(server: Server) -> Totals:
 
 
 def vitals(server: Server, sync_p99_us: int | None, errors_per_second: float) -> Vitals:
-    since = server.clock.now - HISTORY_SECONDS
-    recent = [entry for entry in islice(server.slowlog.entries, SLOW_ENTRIES_MAX) if entry.at > since]
-    slowest = nlargest(SLOW_COMMANDS_MAX, recent, key=lambda entry: entry.duration_us)
+    slowest = server.slowlog.slowest(server.clock.now - HISTORY_SECONDS)
     own_names = {secret: name for name, secret in server.config.renamed.items()}  # the console needs no login
-    typed = [each.argv[0].upper().decode("latin-1") for each in slowest]
+    typed = [name.upper().decode("latin-1") for _, _, name, _ in slowest]
     slow = [
-        SlowCommand(each.at, own_names.get(name, name), each.duration_us, each.is_forwarded)
-        for each, name in zip(slowest, typed)
+        SlowCommand(at, own_names.get(name, name), duration_us, is_forwarded)
+        for (duration_us, at, _, is_forwarded), name in zip(slowest, typed)
     ]
     limit = server.config.maxmemory_bytes
     counted = server.eviction.counted_bytes() if limit else 0
@@ -156,7 +149,7 @@ def layout(server: Server) -> Layout:
 
 
 def node_state(server: Server, memory_bytes: int, watermark_lag_us: int, vitals: Vitals) -> NodeState:
-    node = server.node
+    node, problems = server.node, _problems(server)
     return NodeState(
         node=node.settings.id,
         version=VERSION,
@@ -173,17 +166,20 @@ def node_state(server: Server, memory_bytes: int, watermark_lag_us: int, vitals:
         accounts=server.census.accounts(),
         snapshot_lag_us=node.shards.freshness.lag_us(node.now()),
         vitals=vitals,
-        problems=_problems(server),
+        problems=[text for _, text in problems],
         is_slow=bool(node.connectivity.slowness.problem()),
+        causes=[cause.name for cause, _ in problems],
+        http_port=server.config.table.integer("http-port"),
     )
 
 
-def _problems(server: Server) -> list[str]:
-    node, problems = server.node, server.node.keepers.problems()
+def _problems(server: Server) -> list[tuple[Cause, str]]:
+    node, id = server.node, server.node.settings.id
+    problems = [(Cause.NODE_PROBLEM, text) for text in node.keepers.problems()]
     if problem := node.connectivity.slowness.problem():
-        problems.append(f"node {node.settings.id} is slow: {problem}")
+        problems.append((Cause.SLOW_NODE, f"node {id} is slow: {problem}"))
     expired = [name for name, expiry in server.config.tls.expiries.items() if expiry.at < server.clock.now]
-    return problems + [f"the {name} certificate of node {node.settings.id} has expired" for name in expired]
+    return problems + [(Cause.CERTIFICATE, f"the {name} certificate of node {id} has expired") for name in expired]
 
 
 def _cold_state(server: Server) -> ColdState | None:

@@ -47,6 +47,8 @@ class Recorder:
         self._memory_bytes = 0
         self._sync_p99_us: int | None = None
         self._errors_per_second = 0.0
+        self._peers: set[int] = set()
+        """These members have been connected since the last sample."""
         self._pings = Pings(server)
         self._has_failed = False
         self._durability = server.node.durability
@@ -104,7 +106,9 @@ class Recorder:
         self._server.config.tls.refresh()
         self._warn_of_certificates(now)
         self._log_durability()
-        for kind, text in self._observer.observe(probe.observation(self._server)):
+        observation = probe.observation(self._server)
+        self._peers |= observation.connected & observation.members
+        for kind, text in self._observer.observe(observation):
             self._events[kind].append(Event(now, kind, text))
         self._lag_us = max(self._lag_us, self._watermark_lag_us())
         at = int(now) // SAMPLE_SECONDS * SAMPLE_SECONDS
@@ -138,6 +142,7 @@ class Recorder:
         before, now = self._totals, probe.totals(self._server)
         seconds = max(1.0, monotonic() - self._totals_at)
         lag_us, self._lag_us = self._lag_us, 0
+        peers, self._peers = self._peers, set()
         self._totals, self._totals_at = now, monotonic()
         syncs = list(map(growth, before.syncs, now.syncs))
         self._sync_p99_us = int(percentile(syncs, 99)) if any(syncs) else None
@@ -150,4 +155,5 @@ class Recorder:
             latencies={bucket: count for bucket, count in counts if count},
             memory_bytes=self._resident_bytes(),
             watermark_lag_us=lag_us,
+            peers=tuple(sorted(peers)),
         )

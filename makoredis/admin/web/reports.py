@@ -9,7 +9,6 @@ from makoredis.base.record import Wire, wire_decoder
 
 SAMPLE_SECONDS = 5
 HISTORY_SECONDS = 3600
-SLOW_COMMANDS_MAX = 8
 EVENTS_MAX = 50
 """Per node and kind, so that many elections do not push out a FLUSHALL."""
 
@@ -26,6 +25,8 @@ class Sample(Wire):
     memory_bytes: int
     watermark_lag_us: int
     """The highest that was seen."""
+    peers: tuple[int, ...] = ()
+    """These members were connected in the interval, so a sum without their samples would be too low."""
 
 
 class Event(Wire):
@@ -129,6 +130,9 @@ class NodeState(Wire):
     problems: list[str] | None = None
     """Sentences for health that only this node knows."""
     is_slow: bool = False
+    causes: list[str] | None = None
+    """Each of `problems` has the name of its `Cause` here."""
+    http_port: int = 0
 
 
 class Report(Wire):

@@ -107,6 +107,8 @@ class Survey:
 
 def _as_reply(facts: Facts) -> Map:
     def converted(value: object) -> Reply:
+        if isinstance(value, dict):
+            return _as_reply(value)
         if isinstance(value, list):
             return [converted(each) for each in value]
         return value if isinstance(value, int) else str(value).encode()

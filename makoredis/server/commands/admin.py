@@ -169,7 +169,7 @@ def slowlog_len(server: "Server", session: Client) -> Reply:
 
 @session_command("SLOWLOG|RESET", "Clears all entries from the slow log.")
 def slowlog_reset(server: "Server", session: Client) -> Reply:
-    server.slowlog.entries.clear()
+    server.slowlog.reset()
     return OK
 
 

@@ -83,14 +83,14 @@ def test_the_page_follows_the_cluster_while_nodes_are_killed(tmp_path: Path) -> 
 
         cluster[3].kill()
         reasons = ["node 3 is down", "shards 1, 2, 3 and the metadata group are under-replicated"]
-        wait_texts("#verdict, #reasons li", lambda found: found == ["degraded", *reasons])
+        wait_texts("#verdict, .reason", lambda found: found == ["degraded", *reasons])
         wait_texts("#shard-1 .replica", lambda found: "leader" in found[:2] and found[2] == "down")
         assert texts("#node-3 .badge") == ["down"]
         wait_texts("#events td", lambda found: "node 3 became unreachable" in found)
         assert any("node 3" in text for text in texts(".u-legend th")), "its history outlives it"
 
         cluster[2].kill()
-        wait_texts("#verdict, #reasons li", lambda found: found[0] == "unavailable" and "nodes 2, 3 are down" in found)
+        wait_texts("#verdict, .reason", lambda found: found[0] == "unavailable" and "nodes 2, 3 are down" in found)
         assert "no majority" in texts("#reasons")[0]
         complaints = [entry for entry in browser.get_log("browser") if entry["source"] != "network"]
         assert complaints == [], "no script has failed, and the policy has refused nothing"

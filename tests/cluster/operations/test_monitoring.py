@@ -12,6 +12,7 @@ import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 from makoredis.admin.ctl import makoctl
+from makoredis.admin.web.advice import Cause
 from tests.certificates import Authority
 from tests.cluster.operations.test_health import _get
 from tests.cluster.operations.test_operator import with_http
@@ -62,7 +63,7 @@ def scrapes(tmp_path_factory):
     return found
 
 
-def evaluate(folder: Path, samples, expression, expected, hours=2):
+def evaluate(folder: Path, samples, expression, expected, hours=2, alerts=()):
     """Has promtool check a query after the samples have stood still for some hours. Its time begins at 0.
 
     A value that is a function of the labels gives a counter's growth in four minutes.
@@ -75,7 +76,7 @@ def evaluate(folder: Path, samples, expression, expected, hours=2):
         series.append({"series": f"{name}{{{selector}}}", "values": f"{values}x{15 * hours}"})
     results = [{"labels": labels, "value": 1} for labels in expected]
     check = {"expr": expression, "eval_time": f"{hours}h", "exp_samples": results}
-    test = {"interval": "4m", "input_series": series, "promql_expr_test": [check]}
+    test = {"interval": "4m", "input_series": series, "promql_expr_test": [check], "alert_rule_test": [*alerts]}
     file = folder / "test.yml"
     file.write_text(yaml.safe_dump({"rule_files": [str(ALERTS)], "evaluation_interval": "4m", "tests": [test]}))
     done = subprocess.run(["promtool", "test", "rules", str(file)], capture_output=True, text=True, check=False)
@@ -144,6 +145,17 @@ def test_the_alerts_fire_when_they_should(scrapes, tmp_path: Path, case: str) ->
     samples = [(name, labels, changed.get(name, value)) for name, labels, value in scrapes[state] if name in used]
     expected = [f'{{alertname="Makoredis{name}"}}' for name in alerts]
     evaluate(tmp_path, samples, 'group by (alertname) (ALERTS{alertstate="firing"})', expected, hours)
+
+
+@needs_promtool
+def test_an_alert_has_the_consequence_and_the_next_step_of_each_reason(scrapes, tmp_path: Path) -> None:
+    causes = (Cause.NODE_DOWN, Cause.UNDER_REPLICATED)
+    advice = "".join(f"[{each.name.lower()}] {' '.join(each.value)} " for each in causes)
+    texts = {"summary": "makoredis is degraded", "description": f"{advice}`makoctl health` names the nodes and shards."}
+    fired = {"exp_labels": {"job": "makoredis", "severity": "warning"}, "exp_annotations": texts}
+    samples = [sample for sample in scrapes["degraded"] if sample[0].startswith("makoredis_health")]
+    alert = {"eval_time": "2h", "alertname": "MakoredisDegraded", "exp_alerts": [fired]}
+    evaluate(tmp_path, samples, "vector(1)", ["{}"], alerts=[alert])
 
 
 def test_every_alert_has_a_case() -> None:

@@ -222,6 +222,14 @@ def test_charts_add_up_the_nodes() -> None:
     assert charts(histories, [1], 112)["time"] == [110, 115]
 
 
+def test_charts_have_a_gap_where_a_running_node_has_left_no_sample() -> None:
+    beside = Sample(100, 1.0, 0.0, {10: 1}, 7, 0, peers=(2,))
+    histories = {1: history(beside, changed(beside, at=105), changed(beside, at=110, peers=()))}
+    assert charts(histories, [1], 0)["commands"] == [None, None, 1]
+    histories[2] = history(changed(beside, commands_per_second=100.0, peers=(1,)))
+    assert charts(histories, [1], 0)["commands"] == [101, None, 1]
+
+
 def test_history_is_bounded() -> None:
     samples = [Sample(at, 0, 0, {}, 0, 0) for at in range(0, 2 * HISTORY_SECONDS, 5)]
     elections = [Event(at, "election", str(at)) for at in range(1, 500)]

@@ -18,14 +18,39 @@ function element(tag, properties, ...children) {
   return made;
 }
 
+/** Makes the children of an element equal to new ones. What has not changed keeps its focus and its selection. */
+function update(parent, ...children) {
+  children.forEach((fresh, at) => {
+    const old = parent.childNodes[at];
+    if (!old) return parent.append(fresh);
+    if (old.nodeName !== fresh.nodeName || old.id !== fresh.id) return old.replaceWith(fresh);
+    if (old.nodeType === Node.TEXT_NODE) return old.data === fresh.data || (old.data = fresh.data);
+    for (const { name, value } of fresh.attributes) {
+      if (name === "style") old.style.cssText = value;
+      else if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+    }
+    for (const name of old.getAttributeNames()) if (name !== "open" && !fresh.hasAttribute(name)) old.removeAttribute(name);
+    update(old, ...fresh.childNodes);
+  });
+  while (parent.childNodes.length > children.length) parent.lastChild.remove();
+}
+
+const showText = (id, text) => update(byId(id), ...text ? [new Text(text)] : []);
 const badge = (tone, text) => element("span", { className: `badge ${tone}` }, text);
 const fact = (name, value, className = "") => element("div", { className }, element("dt", {}, name), element("dd", {}, value));
 
-function showVerdict(tone, verdict, reasons) {
-  if (byId("verdict").textContent + byId("reasons").textContent === verdict + reasons.join("")) return;
+function showVerdict(tone, verdict, ...items) {
   byId("banner").className = tone;
-  byId("verdict").textContent = verdict;
-  byId("reasons").replaceChildren(...reasons.map(reason => element("li", {}, reason)));
+  showText("verdict", verdict);
+  update(byId("reasons"), ...items);
+}
+
+/** One reason of the verdict, with its consequence and its next step. Commands in that stand between backticks. */
+function reasonItem(reason, advice) {
+  const step = advice?.next_step.split("`").map((part, at) => at % 2 ? element("code", {}, part) : part);
+  return element("li", {},
+    element("div", { className: "reason" }, reason),
+    advice && element("div", { className: "advice" }, `${advice.consequence} Next: `, ...step));
 }
 
 function showTotals({ time, nodes, shards, replication_factor, is_balancing, feature_level, archives, archive_restorable_ms, archive_age_ms, standby, standby_complete_ms, standby_lag_ms }) {
@@ -46,7 +71,7 @@ function showTotals({ time, nodes, shards, replication_factor, is_balancing, fea
     ...(archives && { "Restorable up to": archive_restorable_ms ? `${format.duration(archive_age_ms / 1000)} ago` : "nothing yet" }),
     ...(standby && { "Standby lag": standby_complete_ms ? format.duration(standby_lag_ms / 1000) : "no complete copy" }),
   };
-  byId("totals").replaceChildren(...Object.entries(facts).map(([name, value]) => fact(name, value, "card")));
+  update(byId("totals"), ...Object.entries(facts).map(([name, value]) => fact(name, value, "card")));
 }
 
 /** Pairs of a heading and the nodes of one region and zone; nodes without either come last. */
@@ -81,20 +106,16 @@ function nodeCard(node) {
   return element("article", { id: `node-${node.id}`, className: `card node ${node.health}` }, title, facts, memory(node));
 }
 
-/** The nodes whose accounts are unfolded. Each poll builds the cards anew. */
-const unfolded = new Set();
-
 /** One bar against maxmemory, which unfolds to the accounts. */
-function memory({ id, vitals, memory_bytes, accounts }) {
+function memory({ vitals, memory_bytes, accounts }) {
   if (memory_bytes == null) return null;
   const limit = vitals?.maxmemory_bytes;
   const text = limit ? `${format.bytes(vitals.counted_bytes)} of ${format.bytes(limit)}` : `${format.bytes(memory_bytes)} resident`;
   const bar = limit ? element("meter", { max: limit, high: 0.9 * limit, optimum: 0, value: vitals.counted_bytes })
     : element("span", { className: "muted" }, vitals && "no maxmemory");
   const sizes = Object.entries({ resident: memory_bytes, ...accounts });
-  const onclick = () => unfolded.delete(id) || unfolded.add(id);
-  return element("details", { className: "memory", open: unfolded.has(id) },
-    element("summary", { onclick }, element("span", { className: "muted" }, "Memory"), text, bar),
+  return element("details", { className: "memory" },
+    element("summary", {}, element("span", { className: "muted" }, "Memory"), text, bar),
     element("dl", {}, ...sizes.map(([name, size]) => fact(name.replace("_", " "), format.bytes(size)))));
 }
 
@@ -109,7 +130,7 @@ function coldFacts(cold) {
 
 function showNodes(zones) {
   const hasZones = zones.some(([name]) => name);
-  byId("zones").replaceChildren(...zones.map(([name, nodes]) => {
+  update(byId("zones"), ...zones.map(([name, nodes]) => {
     const zone = element("div", { className: "zone" },
       hasZones && element("h3", {}, name || "No zone"),
       element("div", { className: "nodes" }, ...nodes.map(nodeCard)));
@@ -150,6 +171,7 @@ function shardRow(shard, nodes) {
   const states = { "healthy": "healthy", "under-replicated": `under-replicated: ${replicas}` };
   return element("tr", { id: `shard-${shard.id}` },
     element("th", { scope: "row", title: `term ${shard.term}` }, shard.id ? `shard ${shard.id}` : "metadata"),
+    element("td", { className: "leads" }, shard.leader ? `node ${shard.leader}` : "none"),
     element("td", {},
       badge(shard.health, states[shard.health] ?? `unavailable: ${shard.outage}`),
       shard.phase && badge("moving", shard.phase),
@@ -163,11 +185,11 @@ function shardRow(shard, nodes) {
 
 function showShards(shards, nodes) {
   const heading = (className, ...children) => element("th", { scope: "col", className }, ...children);
-  const head = element("tr", {}, heading("", "Shard"), heading("", "State"),
+  const head = element("tr", {}, heading("", "Shard"), heading("", "Leader"), heading("", "State"),
     ...["Slots", "Keys", "On disk"].map(title => heading("number", title)),
     ...nodes.map(node => heading("place", `node ${node.id}`, node.zone && ` · ${node.zone}`)));
   const rows = shards.toSorted((a, b) => !a.id - !b.id).map(shard => shardRow(shard, nodes));
-  byId("shards").replaceChildren(element("thead", {}, head), element("tbody", {}, ...rows));
+  update(byId("shards"), element("thead", {}, head), element("tbody", {}, ...rows));
 }
 
 function showEvents(events) {
@@ -175,7 +197,7 @@ function showEvents(events) {
     element("td", { className: "muted" }, format.moment(time)),
     element("td", {}, badge(kind, kind)),
     element("td", {}, text)));
-  byId("events").replaceChildren(element("tbody", {}, ...rows));
+  update(byId("events"), element("tbody", {}, ...rows));
 }
 
 function showSlowCommands(nodes) {
@@ -186,19 +208,23 @@ function showSlowCommands(nodes) {
     element("td", {}, `node ${each.id}`),
     element("td", { className: "number" }, format.milliseconds(each.duration_us / 1000))));
   const none = element("tr", {}, element("td", { className: "muted" }, "none in the slow log"));
-  byId("slow").replaceChildren(element("tbody", {}, ...(rows.length ? rows : [none])));
+  update(byId("slow"), element("tbody", {}, ...(rows.length ? rows : [none])));
 }
+
+/** By node, the address of each other console that this page has learned of. */
+const consoles = new Map();
 
 function show(state) {
   const main = document.querySelector("main"), zones = byZone(state.nodes);
   main.hidden = false;
   main.className = "";
   document.title = `${state.verdict} · ${state.cluster}${state.standby_of ? " (standby)" : ""}`;
-  byId("cluster").textContent = state.cluster;
-  byId("standby").replaceChildren(...state.standby_of ? [badge("moving", `read-only standby of ${state.standby_of}`)] : []);
-  byId("viewpoint").textContent = `as seen from node ${state.node} at ${format.clock(state.time)}`;
-  showVerdict(state.verdict, state.verdict, state.reasons);
-  byId("upgrade").textContent = state.upgrade_reminder;
+  showText("cluster", state.cluster);
+  update(byId("standby"), ...state.standby_of ? [badge("moving", `read-only standby of ${state.standby_of}`)] : []);
+  showText("viewpoint", `as seen from node ${state.node} at ${format.clock(state.time)}`);
+  showVerdict(state.verdict, state.verdict, ...state.reasons.map((reason, at) => reasonItem(reason, state.advice[at])));
+  showText("upgrade", state.upgrade_reminder);
+  for (const { id, console } of state.nodes) if (console && id !== state.node) consoles.set(id, console);
   charts.add(state.charts);
   showTotals(state);
   showNodes(zones);
@@ -210,7 +236,9 @@ function show(state) {
 function showSilence(reason) {
   document.querySelector("main").className = "stale";
   document.title = `no connection · ${byId("cluster").textContent}`;
-  showVerdict("neutral", "no connection", [reason, "the cluster may be fine: open the console of another node"]);
+  const links = [...consoles].flatMap(([id, address]) => [" ", element("a", { href: `${location.protocol}//${address}/` }, `node ${id}`)]);
+  const advice = links.length ? ["Open the console of another node:", ...links] : ["Run ", element("code", {}, "makoctl health"), " at another node."];
+  showVerdict("neutral", "no connection", reasonItem(reason), element("li", { className: "advice" }, "The cluster may be fine. ", ...advice));
 }
 
 const charts = new Charts((title, note) => {
@@ -235,7 +263,7 @@ async function request(since) {
 // Only new samples are requested, except when other nodes report than before: they may bring older ones.
 let reporting = "", since = 0;
 for (;;) {
-  const state = document.hidden && reporting ? undefined : await request(since);
+  const state = await request(since);
   if (state) {
     show(state);
     const now = state.nodes.filter(node => node.health === "up").map(node => node.id).join() || "none";
