@@ -96,6 +96,7 @@ _TOOLS = {
     "export": "makoredis.admin.from_redis.rdb_tool",
     "follow": "makoredis.admin.from_redis.follow",
     "import": "makoredis.admin.from_redis.rdb_tool",
+    "init": "makoredis.admin.init.command",
     "salvage": "makoredis.admin.damage.salvage",
 }
 """The module of each subcommand. It is imported only for that, which saves a server memory."""
@@ -324,6 +325,7 @@ def _parser() -> argparse.ArgumentParser:
         formatter_class=argparse.RawDescriptionHelpFormatter,
         epilog="Redis parameters are accepted as with redis-server, for example --maxmemory 2gb.\n\n"
         "other commands (each has its own --help):\n"
+        "  makoredis init --hosts A,B,C write the files of a secure cluster\n"
         "  makoredis demo               run a throw-away cluster on this machine\n"
         "  makoredis import FILE.rdb    load a Redis RDB file into a running server\n"
         "  makoredis export FILE.rdb    write all keys to an RDB file\n"

@@ -1,6 +1,7 @@
 """The programs around a server: starting a node, makoctl, and moving from Redis.
 
 * `start`: from the command line to a node that serves
+* `init`: writes the files of a secure cluster
 * `peers`: what a process exchanges with other nodes before it opens its own
 * `damage`: repairs or salvages a node whose tables are damaged
 * `ctl`: makoctl's commands

@@ -1,15 +1,13 @@
 """Whom the tools and clients trust over TLS."""
 
-import re
-import subprocess
 from pathlib import Path
 
 import pytest
 import redis
 
 from makoredis.admin.ctl import makoctl
+from makoredis.admin.init.authority import new_authority
 from tests.certificates import Authority
-from tests.cluster.processes import ROOT
 from tests.conftest import ServerFactory
 from tools.ports import free_ports
 
@@ -33,14 +31,11 @@ def test_the_host_name_counts_with_the_systems_authorities(
     assert status() == 0
 
 
-@pytest.mark.usefixtures("authority")  # skips without openssl
-def test_a_client_that_checks_names_accepts_the_certificate_of_the_docs(
-    new_server: ServerFactory, tmp_path: Path
-) -> None:
-    (recipe,) = re.findall(r"```\n(\$ openssl .*?)```", (ROOT / "docs/security.md").read_text("utf-8"), re.DOTALL)
-    commands = "HOSTNAME=node1\n" + re.sub(r"(?m)^\$ ", "", recipe)
-    subprocess.run(["sh", "-ec", commands], cwd=tmp_path, check=True, capture_output=True)
-    files = {"tls-cert-file": "node.crt", "tls-key-file": "node.key", "tls-ca-cert-file": "ca.crt"}
+def test_a_client_that_checks_names_accepts_a_certificate_of_init(new_server: ServerFactory, tmp_path: Path) -> None:
+    issuer = new_authority()
+    (tmp_path / "ca.crt").write_bytes(issuer.trusted())
+    (tmp_path / "node.pem").write_bytes(issuer.successor().issue("node1"))
+    files = {"tls-cert-file": "node.pem", "tls-key-file": "node.pem", "tls-ca-cert-file": "ca.crt"}
     (port,) = free_ports(1)
     parameters = {name: tmp_path / file for name, file in files.items()}
     new_server(parameters={**parameters, "tls-port": port, "tls-auth-clients": "optional"}).start()

@@ -11,13 +11,11 @@ derived from the salt by HKDF, so a nonce is never used twice.
 import os
 import zlib
 from contextlib import suppress
-from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from xxhash import xxh3_128
 
-from makoredis.admin.archive.stores import missing_extra
 from makoredis.admin.common.wire import Failed
 from makoredis.base.yaml_text import as_utf8
 
@@ -54,8 +52,6 @@ def read_key(path: Path) -> bytes:
     if not KEY_BYTES_MIN <= len(content) <= KEY_BYTES_MAX or not content.strip():
         size = f"{KEY_BYTES_MIN} to {KEY_BYTES_MAX} random bytes"
         raise Failed(f"{path}: a key file has {size}; make one with `openssl rand -hex 32`")
-    if find_spec("cryptography") is None:
-        raise missing_extra("--key-file")
     return content.rstrip(b"\r\n")
 
 

@@ -12,7 +12,6 @@ from makoredis.admin.common.wire import Refused
 from makoredis.base import scalars
 from makoredis.base.addresses import Address, is_host, read_address
 from makoredis.base.record import record
-from makoredis.base.yaml_text import as_utf8
 
 PREFIX = "MAKOREDIS_"
 NAMES = tuple(PREFIX + name for name in ("ADDRESSES", "USER", "PASSWORD", "TLS", "CACERT", "CERT", "KEY"))
@@ -58,7 +57,7 @@ def from_variables(values: Mapping[str, str], folder: Path = Path()) -> Profile:
 def read_profile(path: Path) -> Profile:
     """No error repeats a line, which may be a secret. Raises: Refused."""
     try:
-        lines = as_utf8(path.read_bytes()).decode("utf-8", "surrogateescape").split("\n")
+        lines = path.read_text("utf-8-sig", "surrogateescape").split("\n")
     except OSError as error:
         raise Refused(f"the profile {path}: {error.strerror}") from None
     values = {}

@@ -209,7 +209,8 @@ def test_the_deployments_run_valid_command_lines() -> None:
     objects = list(yaml.safe_load_all((deploy / "kubernetes-archive.yml").read_text()))
     (container,) = objects[1]["spec"]["template"]["spec"]["containers"]
     unit = (deploy / "makoredis-archive.service").read_text().partition("ExecStart=")[2].splitlines()[0]
-    for words in (container["args"], unit.replace("${PLACE}", "s3://bucket/prod").split()[1:]):
+    unit = unit.replace("${PLACE}", "s3://bucket/prod").replace("$OPTIONS", "--keep 7d")
+    for words in (container["args"], unit.split()[1:]):
         parsed = options.parse(words)
         assert parsed.command == "archive" and parsed.key_file.endswith("/key")
     validator = pytest.importorskip("kubernetes_validate.utils")

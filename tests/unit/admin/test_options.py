@@ -5,6 +5,7 @@ import sys
 
 import pytest
 
+from makoredis.admin.common.connection_options import addresses_of
 from makoredis.admin.ctl.makoctl import main
 from makoredis.admin.ctl.options import _parser, parse
 
@@ -53,7 +54,7 @@ def test_refused(words: str, text: str, capsys: pytest.CaptureFixture[str]) -> N
 @pytest.mark.parametrize("words", ["--port 7 --json remove 3", "remove 3 --port 7 --json", "--json remove --port 7 3"])
 def test_shared_options_stand_anywhere(words: str) -> None:
     options = parse(words.split())
-    found = (options.command, options.id, options.port, options.json, options.host)
+    found = (options.command, options.id, options.port, options.json, addresses_of(options)[0].host)
     assert found == ("remove", 3, 7, True, "127.0.0.1")
 
 

@@ -75,6 +75,9 @@ spec:
             - name: MAKOREDIS_PASSWORD
               valueFrom:
                 secretKeyRef: {name: {{ include "makoredis.authSecret" . }}, key: password}
+            {{- if .Values.tls.enabled }}
+            - {name: MAKOREDIS_CACERT, value: /tls/ca.crt}
+            {{- end }}
           # A node serves on one thread, and compacts on another. It has no CPU limit, because throttling delays heartbeats.
           resources:
             requests: {cpu: {{ quote .Values.resources.cpu }}, memory: {{ .Values.resources.memory }}}

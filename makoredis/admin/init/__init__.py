@@ -1,0 +1,10 @@
+"""`makoredis init`: writes the folders from which a secure cluster is installed.
+
+* `command`: the command line, and the next steps that it prints
+* `folder`: creates the folders, and changes the hosts and the certificates in them
+* `contents`: the text of each file
+* `authority`: issues certificates
+* `deploy.sh`, `install.sh`: copy a host's folder to that host, and install it there
+
+The nodes find each other by `--join`, so no host's configuration changes when another one comes or goes.
+"""

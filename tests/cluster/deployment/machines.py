@@ -1,0 +1,111 @@
+"""Machines for `makoredis init`: each has its own network, /etc, /var/lib and /usr/local/bin.
+
+`ssh` enters another machine, and `systemctl` notes which units are enabled. `Machine.boot` then plays systemd: it runs
+each unit's command as its user, with its environment and its restrictions.
+"""
+
+import os
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.cluster.namespaces import Network
+from tests.cluster.processes import ROOT, WAIT_SECONDS
+
+UID = 64_123
+_RESTRICTIONS = {"NoNewPrivileges": "yes", "PrivateTmp": "yes", "ProtectHome": "yes", "ProtectSystem": "strict"}
+_PLAYED = {"ExecStart", "User", "EnvironmentFile", "LoadCredential", "StateDirectory", "WorkingDirectory"}
+_HARMLESS = re.compile(r"Type|Timeout\w+|Restart\w*|LimitNOFILE|StateDirectoryMode|ReadWritePaths")
+_SYSTEMCTL = """
+for unit; do :; done
+case $1 in
+    is-enabled) [ -e "/etc/enabled/$unit" ] ;;
+    enable) touch "/etc/enabled/$unit" ;;
+    daemon-reload) ;;
+    *) exit 1 ;;
+esac
+"""
+
+
+def _script(path: Path, text: str) -> None:
+    path.write_text(f"#!/bin/sh\nset -e\n{text}\n")
+    path.chmod(0o755)
+
+
+class Machine:
+    def __init__(self, folder: Path, name: str, namespace: str, hosts: dict[str, str]) -> None:
+        self.root, self.name = folder / name, name
+        self.services: dict[str, subprocess.Popen[bytes]] = {}
+        for each in ("etc/systemd/system", "etc/enabled", "var/lib", "usr/local/bin"):
+            (self.root / each).mkdir(parents=True)
+        etc, programs = self.root / "etc", self.root / "usr/local/bin"
+        (etc / "passwd").write_text(f"root:x:0:0::/root:/bin/sh\nmakoredis:x:{UID}:{UID}::/nonexistent:/bin/false\n")
+        (etc / "group").write_text(f"root:x:0:\nmakoredis:x:{UID}:\n")
+        (etc / "nsswitch.conf").write_text("passwd: files\ngroup: files\nhosts: files\n")
+        (etc / "hosts").write_text("".join(f"{address} {host}\n" for host, address in hosts.items()))
+        shutil.copy("/etc/ld.so.cache", etc)
+        for program, module in (("makoredis", "makoredis"), ("makoctl", "makoredis.admin.makoctl")):
+            _script(programs / program, f'PYTHONPATH={ROOT} exec {sys.executable} -m {module} "$@"')
+        _script(programs / "systemctl", _SYSTEMCTL)
+        _script(programs / "ssh", f'[ "$1" = -- ]\nexec "{folder}/${{2#*@}}/enter" sh -c "$3"')
+        binds = "; ".join(f"mount --bind {self.root}/{each} /{each}" for each in ("etc", "var/lib", "usr/local/bin"))
+        inside = shlex.quote(f'set -e; {binds}; exec env -i PATH=/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin "$@"')
+        _script(self.root / "enter", f'exec ip netns exec {namespace} unshare --mount sh -c {inside} - "$@"')
+
+    def path(self, name: str) -> Path:
+        return self.root / name.lstrip("/")
+
+    def run(self, *words: object) -> subprocess.CompletedProcess[str]:
+        command = [self.root / "enter", *map(str, words)]
+        return subprocess.run(command, cwd=self.root, capture_output=True, text=True, timeout=4 * WAIT_SECONDS)
+
+    def boot(self) -> None:
+        """Starts the enabled units that are not running."""
+        for name in {each.name for each in self.path("/etc/enabled").iterdir()} - self.services.keys():
+            with (self.root / f"{name}.log").open("ab") as log:
+                command = [self.root / "enter", "sh", "-ec", self._start_script(name)]
+                self.services[name] = subprocess.Popen(command, cwd="/", stdout=log, stderr=log)
+
+    def _start_script(self, name: str) -> str:
+        template, at, instance = name.partition("@")
+        text = self.path(f"/etc/systemd/system/{template}{at}.service").read_text().replace("%i", instance)
+        unit = dict(re.findall(r"(?m)^(\w+)=(.*)", text.partition("[Service]")[2].partition("[Install]")[0]))
+        assert _RESTRICTIONS.items() <= unit.items() and unit["User"] == "makoredis"
+        assert all(map(_HARMLESS.fullmatch, unit.keys() - _PLAYED - _RESTRICTIONS.keys())), "a directive is not played"
+        state = f"/var/lib/{unit['StateDirectory']}"
+        variables = dict(re.findall(r"(?m)^(\w+)=(.*)", self.path(unit["EnvironmentFile"].lstrip("-")).read_text()))
+        variables |= {"STATE_DIRECTORY": state, "CREDENTIALS_DIRECTORY": "/var/tmp/credentials"}
+        lines = [f"install -d -o {UID} -m 700 {state}", "mount -t tmpfs none /var/tmp"]
+        if credential := unit.get("LoadCredential"):
+            key, file = credential.split(":")
+            lines.append(f"install -D -o {UID} -m 400 {file} /var/tmp/credentials/{key}")
+        # The sources may lie in /tmp or in a home, so those become read-only instead of empty.
+        lines += [f"mount --bind {path} {path}" for path in (state, *unit.get("ReadWritePaths", "").split(), "/tmp")]
+        lines += [f"mount -o remount,bind,ro {path}" for path in ("/etc", "/var/lib", "/tmp", "/")]
+        lines += [f"export {key}={shlex.quote(value)}" for key, value in variables.items()]
+        as_user = f"setpriv --reuid {UID} --regid {UID} --clear-groups --no-new-privs"
+        return "\n".join([*lines, f"cd {unit.get('WorkingDirectory', '/')}", f"exec {as_user} {unit['ExecStart']}"])
+
+    def kill(self, *names: str) -> None:
+        for name in names or [*self.services]:
+            process = self.services.pop(name)
+            process.send_signal(signal.SIGKILL)
+            process.wait()
+
+    def output(self) -> str:
+        return "".join(f"--- {self.name}: {log.name}\n{log.read_text()}" for log in sorted(self.root.glob("*.log")))
+
+
+def machines_of(network: Network, folder: Path, names: str) -> dict[str, Machine]:
+    """Returns a machine in each namespace, and `operator` on the bridge."""
+    hosts = {name: network.address(number) for number, name in enumerate(names, 1)}
+    namespaces = {**dict(zip(names, network.names)), "operator": network.hub}
+    mask = os.umask(0o022)
+    try:
+        return {name: Machine(folder, name, namespace, hosts) for name, namespace in namespaces.items()}
+    finally:
+        os.umask(mask)

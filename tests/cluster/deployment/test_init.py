@@ -1,0 +1,166 @@
+"""From three installed hosts to a secure cluster by the commands of production.md, and on through its life."""
+
+import json
+import re
+import shlex
+import shutil
+import sys
+import time
+
+import pytest
+
+from tests.cluster.deployment.machines import UID, machines_of
+from tests.cluster.namespaces import Network, Unavailable
+from tests.cluster.processes import ROOT, WAIT_SECONDS, wait_for
+
+FOLDER = "makoredis-cluster"
+APPLICATION = """
+import sys, redis
+profile = dict(line.strip().split("=", 1) for line in open("makoredis-cluster/operator/app.profile"))
+tls = {"ssl": True, "ssl_ca_certs": sys.argv[1], "ssl_check_hostname": True, "socket_timeout": 30}
+sentinel = redis.Sentinel([(host, 26379) for host in sys.argv[2]], sentinel_kwargs=tls)
+client = sentinel.master_for("makoredis", username="app", password=profile["MAKOREDIS_PASSWORD"], **tls)
+print(client.incr("orders"))
+"""
+
+
+@pytest.fixture
+def machines(tmp_path):
+    if not all(map(shutil.which, ("unshare", "setpriv"))):
+        pytest.skip("needs unshare and setpriv")
+    try:
+        with Network(4) as network:
+            made = machines_of(network, tmp_path, "abcd")
+            as_user = ("setpriv", "--reuid", UID, "--regid", UID, "--clear-groups")
+            if (done := made["a"].run(*as_user, sys.executable, "-c", f"open('{ROOT}/setup.py')")).returncode:
+                pytest.skip(f"needs mount namespaces, and sources that other users can read: {done.stderr}")
+            try:
+                yield made
+            finally:
+                for machine in made.values():
+                    machine.kill()
+                    print(machine.output())
+    except Unavailable as reason:
+        pytest.skip(f"no network namespaces: {reason}")
+
+
+class Operator:
+    def __init__(self, machines):
+        self.machines, self.own = machines, machines["operator"]
+
+    def run(self, line, status=0):
+        done = self.own.run(*shlex.split(line))
+        assert status in (None, done.returncode), f"{line}\n{done.stdout}{done.stderr}"
+        return done.stdout + done.stderr
+
+    def deploy(self, hosts):
+        self.run(f"{FOLDER}/deploy.sh {' '.join(hosts)}")
+        for host in hosts:
+            self.machines[host].boot()
+
+    def ctl(self, line, user="admin", status=0):
+        done = self.own.run("makoctl", "--profile", f"{FOLDER}/operator/{user}.profile", "--json", *line.split())
+        assert status in (None, done.returncode), f"{line}\n{done.stdout}{done.stderr}"
+        return json.loads(done.stdout)
+
+    def await_health(self, hosts):
+        """Waits until the nodes are on these hosts, and the archive has all that was written. Returns the status."""
+
+        def status():
+            time.sleep(1)
+            found = self.ctl("status", "status", None)
+            is_healthy = found.get("health", {}).get("verdict") == "healthy"
+            if is_healthy and sorted(node["client_address"][0] for node in found["nodes"]) == [*hosts]:
+                return any(each["restorable_ts"] > since_us for each in found["archives"]) and found
+            print(found.get("health") or found)
+            return False
+
+        since_us = time.time() * 1e6
+        return wait_for(status, "the cluster is healthy, and the archive is current", 2 * WAIT_SECONDS)
+
+    def order(self, hosts, authority=f"{FOLDER}/operator/ca.crt"):
+        """Returns what an application prints that finds its master by Sentinel, and checks host names."""
+        done = self.own.run(sys.executable, "-c", APPLICATION, authority, hosts)
+        return done.stdout.strip() or done.stderr
+
+
+def test_five_commands_make_a_cluster_that_outlives_a_host_and_its_authority(machines):
+    operator, page = Operator(machines), (ROOT / "docs/production.md").read_text("utf-8")
+    (recipe,) = re.findall(r"```\n(makoredis init .*?)```", page, re.DOTALL)
+    *steps, check = re.sub(r"db([123])", lambda match: "abc"[int(match[1]) - 1], recipe).splitlines()
+    assert len(steps) < 5
+    for line in steps:
+        operator.run(line)
+    for host in "abc":
+        machines[host].boot()
+    status = operator.await_health("abc")
+    assert operator.run(check).startswith("healthy") and operator.order("abc") == "1"
+    _check_the_list(operator, status)
+
+    # The host of the leader dies, which is also the archiver's and the profiles' first address.
+    ids = {node["client_address"][0]: node["id"] for node in status["nodes"]}
+    operator.ctl(f"transfer {ids['a']} --shard all")
+    machines["a"].kill()
+    machines["c"].kill("makoredis-archive")
+    machines["c"].boot()
+    operator.run("makoredis init --add d")
+    operator.deploy("d")
+    wait_for(lambda: len(operator.ctl("status", status=None).get("nodes", ())) == 4, "d has joined", WAIT_SECONDS)
+    operator.run("makoredis init --remove a")
+    operator.ctl(f"remove {ids['a']}")
+    operator.await_health("bcd")
+    assert operator.order("bcd") == "2"
+
+    # The authority is replaced host by host. A node that restarts in between needs new connections to all.
+    shutil.copy(operator.own.path(f"{FOLDER}/operator/ca.crt"), operator.own.path("old.crt"))
+    operator.run("makoredis init --replace-authority")
+    operator.deploy("b")
+    assert "c shows no certificate of the new authority" in operator.run("makoredis init --retire-authority", 1)
+    machines["b"].kill()
+    machines["b"].boot()
+    operator.await_health("bcd")
+    operator.deploy("cd")
+    assert operator.order("bcd", "old.crt") == "3"
+    operator.run("makoredis init --retire-authority")
+    operator.deploy("bcd")
+    machines["d"].kill()  # it is reinstalled under its old name
+    for folder in ("/etc/makoredis", "/var/lib/makoredis"):
+        shutil.rmtree(machines["d"].path(folder))
+    operator.deploy("d")
+    assert "certificate verify failed" in operator.order("bcd", "old.crt")
+    operator.await_health("bcd")
+    assert operator.order("bcd") == "4"
+    assert _slowlog(machines["b"]), "no deployment has undone CONFIG REWRITE"
+
+    # The archive restores with the operator's key.
+    operator.await_health("bcd")
+    place, key = machines["c"].path("/var/lib/makoredis-archive"), f"{FOLDER}/operator/archive.key"
+    operator.ctl(f"restore --replace --match orders --at latest --key-file {key} {place}", "import")
+    assert operator.order("bcd") == "5"
+
+    operator.run("makoredis init other --hosts b,c,d")
+    assert "belongs to another cluster" in operator.run("other/deploy.sh b", 1)
+
+
+def _slowlog(machine):
+    return "slowlog-max-len: '256'" in machine.path("/etc/makoredis/makoredis.yml").read_text()
+
+
+def _check_the_list(operator, status):
+    """Checks what a program can of production.md's checklist."""
+    assert sorted(node["zone"] for node in status["nodes"]) == ["a", "b", "c"]
+    wanted = {"durability": "sync", "maxmemory": str(1500 << 20), "maxmemory-clients": "15%", "tls-cluster": "yes"}
+    wanted |= {"port": "0", "sentinel-port": "0"}
+    assert [*operator.ctl(f"each CONFIG GET {' '.join(wanted)}")["answers"].values()] == [wanted] * 3
+    assert "NOAUTH" in operator.run(f"makoctl --host a --tls --cacert {FOLDER}/operator/ca.crt status", 1)
+    assert "NOPERM" in operator.ctl("drain 1", "status", 1)["error"]
+    operator.ctl("each CONFIG SET slowlog-max-len 256")
+    operator.ctl("each CONFIG REWRITE")
+    operator.ctl("each ACL SAVE")
+    for machine in (operator.machines[host] for host in "abc"):
+        public = {file.name for file in machine.path("/etc/makoredis").iterdir() if file.stat().st_mode & 0o077}
+        assert public == {"ca.crt", "origin"} and _slowlog(machine)
+        assert machine.path("/var/lib/makoredis/data").stat().st_uid == UID
+    (group,) = json.loads(operator.own.path(f"{FOLDER}/operator/targets.json").read_text())
+    scrape = "import sys, urllib.request as u; [print(u.urlopen(f'http://{t}/metrics').read()) for t in sys.argv[1:]]"
+    assert operator.own.run(sys.executable, "-c", scrape, *group["targets"]).stdout.count('verdict="healthy"} 1') == 3
