@@ -38,7 +38,7 @@ def tick_election(state: RaftState) -> None:
     overdue = state.election_elapsed - state.election_timeout
     if (overdue >= 0 and overdue >= rank_ticks(state)) or (state.is_only_voter and not state.is_leader_live):
         campaign(state)
-    elif state.role is Role.PRE_CANDIDATE:
+    elif state.role is Role.PRE_CANDIDATE and state.may_campaign:
         _request_pre_votes(state)
 
 

@@ -343,6 +343,16 @@ def test_the_next_rank_wins_if_the_first_cannot(fault: str) -> None:
     assert bench.role(3) is Role.LEADER and bench.term(3) == 2
 
 
+def test_a_pre_candidate_that_is_barred_stops_asking() -> None:
+    bench = Bench(THREE)
+    bench.crash(1)
+    ticks_until_campaign(bench, 2)
+    bench[2].state.is_barred = True
+    bench.heal()
+    bench.tick_all(5)
+    assert bench.term(2) == bench.term(3) == 0
+
+
 def test_two_nodes_that_claim_the_same_rank_still_elect_a_leader() -> None:
     bench = Bench(THREE)
     bench.crash(1)
