@@ -716,14 +716,16 @@ class Shards:
             self.send(NodeId(node), ToCoordinator(wire_encode(answer)))
 
     def _to_leader(self, shard: ShardId, message: ShardMessage) -> None:
-        leader = self.leaders.audible(shard) if type(message) is Prepare else self.leaders.of(shard)[0]
+        leader, _ = self.leaders.of(shard)
         if shard not in self.replicas and self.slots.set.is_removed(shard):
             self._answer_for_removed(shard, message)
         elif leader == self.node:
             self._for_shard(shard, message)
         elif leader:
-            self.wake(shard)
-            self.send(NodeId(leader), ToShard(shard, wire_encode(message)))
+            is_sent = type(message) is not Prepare or self.leaders.is_audible(shard)
+            self.wake(shard)  # else a quiesced group would not replace a leader that hangs
+            if is_sent:
+                self.send(NodeId(leader), ToShard(shard, wire_encode(message)))
 
     def _answer_for_removed(self, shard: ShardId, message: ShardMessage) -> None:
         """All that a removed shard has committed is below `W`, so nobody is undecided about it."""

@@ -120,8 +120,8 @@ class Leaders:
             self.note_quiesced(shard, since - group.age_ms / 1000)
 
     def rouse(self, shard: ShardId) -> bool:
-        """A remote shard is about to be used. Returns whether it is quiesced, and counts it as awake from now on."""
-        if not self._is_quiesced(shard):
+        """A remote shard is about to be used. Returns whether it was last heard quiesced, and counts it as awake."""
+        if shard not in self._stated:
             return False
         del self._stated[shard]
         self._quiesced_at[shard] = self._now
@@ -162,13 +162,12 @@ class Leaders:
         leader, term = self.of(shard)
         return (leader, term) if leader and self.is_there(leader) else (0, term)
 
-    def audible(self, shard: ShardId) -> int:
-        """Returns a shard's leader, or 0 if this node would not hear its response.
+    def is_audible(self, shard: ShardId) -> bool:
+        """Returns whether this node would hear the response of a shard's leader.
 
         A prepare takes a place there, and all later places wait until this node has fixed it or has given up.
         """
-        leader, _ = self.of(shard)
-        return 0 if leader in self.unheard and not self.answers(shard) else leader
+        return self.of(shard)[0] not in self.unheard or self.answers(shard)
 
     def terms(self) -> list[int]:
         """Changes when the term of any group does."""

@@ -90,6 +90,16 @@ def test_a_deaf_node_does_not_keep_holding_up_the_transactions_of_others(shape):
         world.run(70)
 
 
+@pytest.mark.parametrize("write", [WRITE, "SET a 1"])
+def test_a_node_without_a_replica_wakes_a_quiesced_shard_whose_leader_has_hung_for_a_while(write):
+    world = World(1, shards=3, size=5, replication_factor=3, spreads_leaders=True, quiesce_seconds=1.0)
+    world.run(8000)
+    holders = [each for each in world.up() if 3 in each.node.shards.groups]
+    next(each for each in holders if each.group(3).is_leader).pause()
+    world.run(2400)
+    assert waited_ms(world, next(each for each in world.up() if each not in holders), write) < 900
+
+
 @pytest.mark.parametrize("request_", ["BLPOP b 1", "BZPOPMIN a b 1", "XREAD BLOCK 1000 STREAMS b $"])
 def test_the_timeout_of_a_blocking_command_includes_the_failover(request_):
     world = SpreadWorld()
