@@ -31,7 +31,7 @@ class Watching:
         self._consumed: dict[tuple[Request, int], dict[Name, int]] = {}
         """By request and position, what a block has taken out of `_watched`."""
         self._is_missing: dict[Name, bool] = {}
-        """By key, whether it was missing at the transaction's first WATCH of it."""
+        """By key, whether it was missing from the start of the transaction to its first WATCH."""
         self._guarded: list[tuple[Request, int]] = []
         """Each of these requests has brought watches for the block at this position."""
 
@@ -41,12 +41,14 @@ class Watching:
         if route.kind == UNWATCH:
             self._watched.pop(request, None)
             return
+        written = set(self._changed({(access.number, key): 0 for key in argv[1:]}))
         for key in argv[1:]:
             # `peek` deletes a key that has expired, which must not count as a change later.
-            # A key that cannot be deleted now is not missing, because its flush has to end the earlier watches.
+            # A flush has to end the earlier watches of a key that cannot be deleted now, or that it has just removed.
+            name = (access.number, key)
             is_missing = access.find(key) is None and access.database.stored(key) is None
-            self._is_missing.setdefault((access.number, key), is_missing)
-            self._watched.setdefault(request, {}).setdefault((access.number, key), len(access.effects))
+            self._is_missing.setdefault(name, is_missing and name not in written)
+            self._watched.setdefault(request, {}).setdefault(name, len(access.effects))
 
     def allows_exec(self, request: Request, at: int) -> bool:
         """Whether the keys that are watched for the block at a position are unchanged. They are watched no longer."""

@@ -164,6 +164,22 @@ def test_another_watch_of_an_expired_key_does_not_hide_its_flush():
     assert replies(client)[-1] is None
 
 
+@pytest.mark.parametrize("first", ["DBSIZE", "SORT l BY w*"])
+@pytest.mark.parametrize("flush", ["FLUSHDB", "FLUSHALL"])
+def test_another_watch_in_the_transaction_of_a_flush_does_not_hide_it(first, flush):
+    """The first command has the pipeline run on all keys, so its script may flush in the transaction of the WATCH."""
+    world = World()
+    client = Client(world.leader(), requests("SET k old"))
+    world.run(100)
+    client.say(*requests("WATCH k"))
+    world.run(100)
+    Client(world.leader(), requests(f"{first} / EVAL redis.call('{flush}') 0 / WATCH k"))
+    world.run(100)
+    client.say(*GUARDED)
+    world.run(100)
+    assert replies(client)[-1] is None
+
+
 @pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.parametrize("is_changed", [False, True])
 def test_a_watch_keeps_its_timestamp_when_its_request_wakes_a_client(is_changed, size) -> None:
