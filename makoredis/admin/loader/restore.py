@@ -26,6 +26,7 @@ from makoredis.admin.loader.load import Existing, Load, ending_with
 from makoredis.admin.loader.selection import Selection
 from makoredis.admin.loader.takeover_records import Records
 from makoredis.admin.loader.target import Request, Target, as_dict
+from makoredis.base.config import SECRET_PARAMETERS
 from makoredis.base.record import record
 from makoredis.data.keyspace import Keyspace
 from makoredis.search.catalog import definitions as indexes_of
@@ -62,6 +63,10 @@ def wanted_of(options: argparse.Namespace) -> Wanted:
     return Wanted(
         options.replace, options.users, patterns, databases, extension_ms, options.dry_run, options.timeout, source
     )
+
+
+def _masked(name: bytes, value: bytes) -> bytes:
+    return b"PASSWORD" if value and name.decode() in SECRET_PARAMETERS else value
 
 
 class Restore:
@@ -218,13 +223,14 @@ class Restore:
         own = settings.own_parameters(entries, of_files, self._target)
         for key in sorted(own):
             if (value := values[key]) and value[0] != self._present.get(key):
-                remedy = f"CONFIG SET {key.decode()} {shown(value[0])} takes the backup's"
+                remedy = f"CONFIG SET {key.decode()} {shown(_masked(key, value[0]))} takes the backup's"
                 self._warnings.append(f"the backup's {key.decode()} is left out: the target keeps its own; {remedy}")
         return own
 
     def _changed_parameters(self) -> dict[str, str]:
         changed = {key: value[0] for key, value in self._settings.items() if value and not key.startswith(USER)}
-        return {key.decode(): value.decode() for key, value in changed.items() if value != self._present.get(key)}
+        changed = {key: value for key, value in changed.items() if value != self._present.get(key)}
+        return {key.decode(): _masked(key, value).decode() for key, value in changed.items()}
 
     def _settable(self, of_files: Entries) -> Entries:
         """Leaves out the parameters of the source's files that the target has already, or takes only from a file."""
@@ -236,7 +242,7 @@ class Restore:
                 del entries[key]
             elif not self._may_send(b"CONFIG", b"SET", key, *value):
                 del entries[key]
-                remedy = f"make sure that the target's configuration sets it to {shown(value[0])}"
+                remedy = f"make sure that the target's configuration sets it to {shown(_masked(key, value[0]))}"
                 self._warnings.append(f"the backup's {key.decode()} is left out: CONFIG SET is refused; {remedy}")
         return entries
 

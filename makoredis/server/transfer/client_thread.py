@@ -43,7 +43,7 @@ class Connection:
 
     def __init__(self, sock: socket.socket, seconds: float, not_written: Error, not_read: Error) -> None:
         self._sock = sock
-        self._sock.settimeout(seconds)
+        self._seconds = seconds
         self._parser = ReplyParser()
         self._not_written = not_written
         self._not_read = not_read
@@ -52,8 +52,9 @@ class Connection:
         self.renamed: Mapping[str, str] = {}
         """The other end has these names for commands, as with `rename-command`."""
 
-    def ask(self, requests: Sequence[Words]) -> list[Reply]:
+    def ask(self, requests: Sequence[Words], *, has_timeout: bool = True) -> list[Reply]:
         """The replies, errors among them. Raises: Ends when the connection is lost or silent."""
+        self._sock.settimeout(self._seconds if has_timeout else None)
         unsent = memoryview(b"".join(encode_command(self._spelled(words)) for words in requests))
         try:
             while unsent:  # `sendall` would apply the timeout to the whole transfer, and not to each pause in it

@@ -133,7 +133,7 @@ class Migration(ClientThread):
         return same
 
     def _read(self, here: Connection, keys: Sequence[bytes]) -> dict[bytes, _Dump]:
-        """Returns those of the keys that exist."""
+        """Returns those of the keys that exist. It waits as any client does, since a vector graph may take minutes."""
         asked, began_ms = list(dict.fromkeys(keys)), 1000 * monotonic()
         if not asked:
             return {}
@@ -142,9 +142,9 @@ class Migration(ClientThread):
             *_, replies = checked(here.ask([(b"MULTI",), *reads, (b"EXEC",)]))
             assert isinstance(replies, list)
             if Error(NOT_IN_BLOCK.text.encode()) in replies:
-                replies = here.ask(reads)
+                replies = here.ask(reads, has_timeout=False)
         else:
-            _, *replies = checked(here.ask([(b"WATCH", *asked), *reads]))
+            _, *replies = checked(here.ask([(b"WATCH", *asked), *reads], has_timeout=False))
         found, read_ms = {}, (began_ms, 1000 * monotonic())
         for key, payload, ttl in zip(asked, checked(replies[::2]), checked(replies[1::2])):
             assert isinstance(ttl, int)

@@ -119,6 +119,42 @@ def test_sync_waits_for_a_checkpoint_that_outlasts_its_timeout(new_server, monke
     assert time.monotonic() > began + 6
 
 
+SLOW_GRAPH = f"""
+import time
+from makoredis.data.vector_graph import _Graph
+from makoredis.server.transfer import client_thread
+client_thread.LOCAL_SECONDS = 1
+def slowly(self, build=_Graph.build):
+    until = time.monotonic() + 1.5
+    while time.monotonic() < until:
+        yield time.sleep(0.005)
+    yield from build(self)
+_Graph.build = slowly
+{MAKOREDIS}
+"""
+
+
+def test_migrate_waits_for_a_vector_graph_that_outlasts_its_timeout(new_server, monkeypatch):
+    target = new_server().start()
+    monkeypatch.setattr(processes, "start_forked", partial(start_forked, program=SLOW_GRAPH))
+    client = new_server(durability="memory").start().client()
+    for number in range(250):
+        client.execute_command("VADD", "set", "VALUES", 2, number, 1, number)
+    assert client.migrate("127.0.0.1", target.port, "set", 0, 60_000)
+    assert target.client().execute_command("VCARD", "set") == 250 and not client.exists("set")
+
+
+def test_a_restore_does_not_show_the_password_of_the_sentinel_port(new_server, tmp_path):
+    source, file = new_server().start(), tmp_path / "backup"
+    source.client().config_set("sentinel-pass", "hush")
+    ctl("-p", source.port, "backup", file)
+    for parameters in ({}, {"sentinel-pass": "own"}):
+        target = new_server(parameters=parameters).start()
+        outcome = str(ctl("-p", target.port, "restore", file))
+        assert "sentinel-pass" in outcome and "hush" not in outcome
+        assert target.client().config_get("sentinel-pass") == {"sentinel-pass": "hush"} | parameters
+
+
 def test_whoever_may_not_restore_may_not_load(new_server):
     server = new_server().start()
     for rules in (["-restore"], ["-restore", "+restore|other"], ["-restore", "(~other +restore)"], ["-mako.load"]):
