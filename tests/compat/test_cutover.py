@@ -11,9 +11,11 @@ import pytest
 import redis
 from redis.sentinel import Sentinel
 
-from tests.cluster.processes import wait_for
+from tests.certificates import Authority
+from tests.cluster.processes import Cluster, wait_for
 from tests.compat.test_follow import following
 from tests.sentinels import Deployment
+from tools.ports import free_ports
 
 
 @contextmanager
@@ -159,3 +161,16 @@ def test_a_redis_that_would_take_writes_as_a_replica_is_refused(new_server, tmp_
                 tool.send_signal(signal.SIGINT)
             assert tool.wait(60) == 1 and "replica-read-only yes" in log.read_text()
         assert source.info()["role"] == "master" and source.set("key", 1)
+
+
+def test_plain_clients_of_sentinels_are_not_sent_to_a_tls_port(tmp_path):
+    (port,), log = free_ports(1), tmp_path / "log"
+    parameters = Authority(tmp_path / "ca").parameters() | {"tls-auth-clients": "no"}
+    new = Cluster(tmp_path / "new", 1, labels=[{"tls_port": port}], parameters=parameters, disk_ballast_bytes=0)
+    with new.start(), Deployment(tmp_path / "old", replicas=0, sentinels=1) as old:
+        target = new[1]
+        source, options = old.client(old.master), ("--master-name", "m", "--port", str(port), "--tls", "--insecure")
+        source.set("key", 1)
+        with following(source, target, log, *options, port=old.sentinels[0]) as tool:
+            assert tool.wait(60) == 1 and "name the target's plain port" in log.read_text()
+        assert source.set("key", 2) and down_after(old) == {500} and not target.client().dbsize()
