@@ -16,16 +16,30 @@ from makoredis.admin.common.spool import Spool
 from makoredis.admin.common.wire import Failed
 from makoredis.admin.loader.backup_file import LOG, BackupFile, NotABackup
 from makoredis.admin.loader.replay import valid_records
+from makoredis.base.record import wire_encode
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.data.effects import Effect
 from makoredis.data.keyspace import Keyspace
 from makoredis.server.settings.model import REQUIREPASS, Entries, decode_settings
 from makoredis.server.settings.replication import KEY as SETTINGS_KEY
 from makoredis.server.state.standby import STANDBY
+from makoredis.server.state.takeovers import STANDBY_COPY, TAKEOVERS, copies_of
+from makoredis.server.transfer.standby import copy_record, decode_mark
 from makoredis.txn.entries import ClosedEpochs
 
 FUTURE_US = 60_000_000
 """An archiver of 0.6.0 or earlier records no steps of the clock. A segment that ends this far ahead shows one."""
+
+
+def _with_standby_copy(logged: Entries, before: Entries) -> Entries:
+    """Adds the record of a standby's unfinished copy, as a full backup does. A loss counts until the next copy."""
+    own = []
+    if encoded := b"".join(logged.get(STANDBY) or ()):
+        mark, earlier = decode_mark(encoded), copies_of(b"".join(before.get(TAKEOVERS) or ()))
+        lost = [each for each in earlier if each.kind == STANDBY_COPY and each.has_failed]
+        own = [copy_record(mark)] if mark.is_copying else lost
+    stored = copies_of(b"".join(logged.get(TAKEOVERS) or ()))
+    return logged | {TAKEOVERS: [wire_encode(own + stored)]} if own else logged
 
 
 def apply_again(definitions: Keyspace, effects: Iterable[Effect]) -> None:
@@ -119,6 +133,6 @@ class Replay:
         for record in valid_records([], backup.log(METADATA), backup.ts, backup.knowledge):
             apply_again(space, record.effects)
             if isinstance(logged := space.by_id[0].get(SETTINGS_KEY), bytes):
-                entries = decode_settings(logged).entries
+                entries = _with_standby_copy(decode_settings(logged).entries, entries)
                 of_files = {key: value for key, value in of_files.items() if key not in entries}
         return space, {key: value for key, value in entries.items() if key not in (REQUIREPASS, STANDBY)}, of_files

@@ -1,11 +1,12 @@
 """Makes a standby a cluster of its own: `makoctl promote-standby`, and the end of a switchover."""
 
+import ssl
 from contextlib import closing, suppress
 from typing import cast
 
 from makoredis.admin.archive.archive import report
 from makoredis.admin.archive.moments import moment_text
-from makoredis.admin.common.wire import Address, Failed, Outcome, Refused, Wire, error_text
+from makoredis.admin.common.wire import Address, Failed, NoReply, NoServer, Outcome, Refused, Wire, error_text
 from makoredis.admin.from_redis.takeover import fail_copied_takeovers
 from makoredis.admin.loader.takeover_records import Records
 from makoredis.admin.loader.target import Target
@@ -60,9 +61,16 @@ def _check_source_lost(standby: Standby, login: Address) -> None:
                     wire.ask(b"DBSIZE")
                     raise Failed(f"the standby is not promoted, because its source at {place} takes writes; {remedy}")
         except Refused as error:
-            if error.code in _LOGIN_REFUSALS:
-                unknown = f"{place} responds, and may take writes ({error}; see --source-user)"
+            if _is_turned_away(error):
+                unknown = f"{place} responds, and may take writes ({error}; see --source-user and --source-tls)"
                 raise Failed(f"the standby is not promoted, because {unknown}; {remedy}") from None
+
+
+def _is_turned_away(error: Refused) -> bool:
+    """Returns whether a node has refused the login or the handshake. A TLS port hangs up on a plain client."""
+    if isinstance(error, NoServer):
+        return isinstance(error.cause, ssl.SSLError)
+    return not isinstance(error.cause, TimeoutError) if isinstance(error, NoReply) else error.code in _LOGIN_REFUSALS
 
 
 def promote(standby: Standby) -> int:

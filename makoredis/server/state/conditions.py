@@ -107,9 +107,14 @@ class Conditions:
         return self._copies if own is None else [own, *self._copies]
 
     def standby_copy(self) -> Takeover | None:
-        """Returns a standby's record, during its first copy and after a recovery, which may have lost writes."""
-        copy = self.standby.copy
-        return copy if copy is not None and self.recoveries() > self.standby.recoveries_max else None
+        """Returns a standby's record, during its first copy and after it may have lost writes."""
+        role = self.standby
+        is_unfinished = role.copy is not None and (role.lacks_position or self.recoveries() > role.recoveries_max)
+        return role.copy if is_unfinished else None
+
+    def hiding_copy(self) -> Takeover | None:
+        """Returns the record of an unfinished copy that hides the keys."""
+        return self.standby_copy() or self._hiding
 
     def recoveries(self) -> int:
         """Returns how often the cluster has gone on without a majority."""
@@ -139,7 +144,7 @@ class Conditions:
         if lack is not None and route.row.group != "connection" and not route.name.startswith(_WITHOUT_DATA):
             return ClientError(lack)
         refusal = self.standby.refusal(session, route) if self.config.data.is_standby else None
-        hiding = self.standby_copy() or self._hiding
+        hiding = self.hiding_copy()
         if refusal is not None or hiding is None or session.tool >= Tool.RESTORE or session.id in self.standby.writers:
             return refusal
         shows_keys = route.name in _SENDING_KEYS or (route.is_on_keys() and route.name not in _SHOWING_NO_KEY)

@@ -19,6 +19,8 @@ class StandbyRole:
         """This record applies while the standby's copy is not whole."""
         self.recoveries_max = 0
         """The copy is whole while the cluster has been recovered at most this often. It is negative during a copy."""
+        self.lacks_position = False
+        """A salvage, `--alone` or `follow` has deleted the position, because the copy has lost data."""
         self.token = b""
         self.writers: set[int] = set()
         """The sessions of the one `follow` process."""

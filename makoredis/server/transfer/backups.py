@@ -22,7 +22,6 @@ from makoredis.base.record import Wire, wire_decoder, wire_encode
 from makoredis.cluster.full_disk import FILES_DELETED_TEXT, LOST_FILES
 from makoredis.cluster.jobs import Steps
 from makoredis.cluster.net.messages import BackupRequest, BackupResponse
-from makoredis.cluster.node import Node
 from makoredis.cluster.state.backup import (
     FORMAT_VERSION,
     BackupHead,
@@ -35,15 +34,14 @@ from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.frames import ending
 from makoredis.cluster.state.frozen_shards import FrozenShards
 from makoredis.cluster.verify.findings import is_difference, names_text
-from makoredis.server.config.config import Config
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
 from makoredis.server.settings.local import LocalSettings
 from makoredis.server.settings.model import REQUIREPASS
+from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.takeovers import TAKEOVERS
 from makoredis.server.stats.counters import Stats
 from makoredis.server.transfer.memory_copy import MemoryCopy
-from makoredis.server.turn.clock import TurnClock
 from makoredis.storage.disk import Durability
 from makoredis.version import VERSION
 from resp.encode import encode
@@ -110,12 +108,11 @@ class _Backup:
 class Backups:
     """Those of this node's clients, and its part in those of other nodes."""
 
-    def __init__(
-        self, node: Node, config: Config, clock: TurnClock, stats: Stats, clients: ClientTable, settings: LocalSettings
-    ) -> None:
-        self._node = node
-        self._config = config
-        self._clock = clock
+    def __init__(self, conditions: Conditions, stats: Stats, clients: ClientTable, settings: LocalSettings) -> None:
+        self._node = node = conditions.node
+        self._config = conditions.config
+        self._clock = conditions.clock
+        self._conditions = conditions
         self._stats = stats
         self._clients = clients
         self._settings = settings
@@ -166,10 +163,15 @@ class Backups:
             wanted.setdefault(self._source_of(shard), []).append(shard)
         version, deadline = shards.slots.set.version, node.now() + BEGIN_SECONDS
         backup = self._backups[session.id] = _Backup(next(self._numbers), session, version, list(wanted), deadline)
-        backup.takeovers = self._settings.takeovers()
+        backup.takeovers = self._unfinished_copies()
         self._clients.waits.hold(session)
         for source, numbers in wanted.items():
             self._ask(backup, source, Freeze(numbers))
+
+    def _unfinished_copies(self) -> bytes:
+        """Returns their encoded records, also a standby's, which the settings lack."""
+        is_stored = self._conditions.standby_copy() is None
+        return self._settings.takeovers() if is_stored else wire_encode(self._conditions.copies())
 
     def _source_of(self, shard: ShardId) -> NodeId:
         shards = self._node.shards
@@ -270,6 +272,7 @@ class Backups:
         parts = [part for each in covered for part in each.parts]
         space, is_sole = node.definitions(), len(parts) == 1
         shared, stated = self._settings.for_backup(), self._settings.stated
+        copies = backup.takeovers or self._unfinished_copies()
         head = BackupHead(
             version=FORMAT_VERSION,
             software=VERSION,
@@ -285,7 +288,7 @@ class Backups:
             facts=[fact for each in covered for fact in each.facts],
             libraries=dict(space.libraries),
             catalog=dict(space.catalog),
-            settings=shared | ({TAKEOVERS: [backup.takeovers]} if backup.takeovers else {}),
+            settings=shared | ({TAKEOVERS: [copies]} if copies else {}),
             level=node.levels.active,
             file_settings={key: stated[key] for key in stated if key not in shared and key != REQUIREPASS},
         )

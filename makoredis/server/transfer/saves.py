@@ -24,7 +24,7 @@ from makoredis.server.config.config import Config
 from makoredis.server.lookup.routes import Routes
 from makoredis.server.settings.local import has_stored_takeover
 from makoredis.server.state.conditions import Conditions
-from makoredis.server.state.takeovers import release
+from makoredis.server.state.takeovers import problem_of, release
 from makoredis.server.transfer.cold_feed import ColdFeed
 from makoredis.server.transfer.rdb_file import Key, keys_in_memory, origin_of, write_file
 from makoredis.server.transfer.redis_files import RedisFiles, keep_unless_own, marks_of, read_known, write_known
@@ -169,7 +169,7 @@ class Saves:
 
     def keeps_dump(self) -> bool:
         """Returns whether this node has a place for a dump, and all the keys that belong into it."""
-        return self._dump() is not None and self._has_all_keys()
+        return self._dump() is not None and self._has_all_keys() and self.conditions.hiding_copy() is None
 
     def finish(self, *, dumps: bool) -> None:
         """Abandons the dump under way, and waits for a last one if `dumps`. Raises: StorageError."""
@@ -209,6 +209,8 @@ class Saves:
         if not words or now - self._checked_at < _POINTS_SECONDS or self.node.full_disk.refusal is not None:
             return False
         self._checked_at = now
+        if self.conditions.hiding_copy() is not None:
+            return False
         if self._error and (now - self._began_at < RETRY_SECONDS or not self._has_all_keys()):
             return False
         changes = self._count_changes()
@@ -230,6 +232,9 @@ class Saves:
             return
         if not self._has_all_keys():
             self._fail("this node does not have all shards; use makoredis export or makoctl backup")
+            return
+        if (copy := self.conditions.hiding_copy()) is not None:
+            self._fail(problem_of(copy))
             return
         server_pid, temporary = os.getpid(), self._temporary()
         has_cold = any(database.cold_count for space in self.node.spaces() for database in space.by_id)

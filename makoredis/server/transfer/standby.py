@@ -73,6 +73,14 @@ def is_recovered(mark: Mark, recoveries: int) -> bool:
     return UNKNOWN != mark.recoveries < recoveries and not mark.is_switching
 
 
+def copy_record(mark: Mark) -> Takeover:
+    """Returns the record of a standby's copy that is under way, or else has lost data."""
+    has_failed = not mark.is_copying
+    return Takeover(
+        b"", mark.source, mark.history, b"", None, has_failed=has_failed, kind=STANDBY_COPY, hides_keys=True
+    )
+
+
 def consumer_of(history: str) -> str:
     """Returns the name under which a source keeps its log for the cluster with this history, or this id."""
     return f"standby-{history.rpartition('/')[2][:8]}"
@@ -104,11 +112,20 @@ class Standby:
         if mark is not None and self.mark is None:
             for session in list(filter(_may_write_later, self._clients.by_id.values())):
                 self._clients.close_now(session, "this cluster has become a standby")
+        if mark != self.mark:
+            self._end_poll()  # its reply would tell of the earlier mark
         self.mark, role.copy = mark, None
         if mark is not None and (mark.is_copying or (mark.recoveries != UNKNOWN and not mark.is_switching)):
-            role.copy = Takeover(b"", mark.source, mark.history, b"", None, kind=STANDBY_COPY, hides_keys=True)
+            role.copy = copy_record(mark)
             role.recoveries_max = -1 if mark.is_copying else mark.recoveries
+        if mark is None or not self._expects_position():
+            role.lacks_position = False
+        elif not self._node.is_replicated:
+            role.lacks_position = self._local_position(mark) is None
         self._conditions.config.data.is_standby = mark is not None
+
+    def _expects_position(self) -> bool:
+        return self.mark is not None and not self.mark.is_copying and self._conditions.standby.copy is not None
 
     def attach(self, session: Session, token: bytes) -> None:
         """Lets a session write. Raises: ClientError."""
@@ -180,26 +197,33 @@ class Standby:
         return ts, max(self._node.shards.wall_us // 1000 - ts // 1000, int(1000 * (now - self._seen[1])))
 
     def _position(self, mark: Mark) -> object:
-        shards = self._node.shards
-        shard = shards.slots.shard_of(POSITION_KEY)
         if mark.is_switching or self._conditions.standby_copy() is not None:
             return None
-        if not shards.holds(shard):
-            return self._polled
-        databases = shards.snapshot.local[shard].space.databases
+        return self._local_position(mark) if self._holds_position() else self._polled
+
+    def _holds_position(self) -> bool:
+        return self._node.shards.holds(self._node.shards.slots.shard_of(POSITION_KEY))
+
+    def _local_position(self, mark: Mark) -> object:
+        shards = self._node.shards
+        if not self._holds_position():
+            return None
+        databases = shards.snapshot.local[shards.slots.shard_of(POSITION_KEY)].space.databases
         with suppress(IndexError, Unreadable):
             return databases[mark.database].get(POSITION_KEY)
         return None
 
     def tick(self) -> None:
-        """A node without a replica of the position's shard reads it as a client does."""
+        """A node without the position reads it as a client does, because its own replica may only be behind."""
         if self._poll is not None:
             self._take_reply(*self._poll)
         if self.mark is None or self._poll is not None or self._node.now() < self._poll_due:
             return
-        shards, self._poll_due = self._node.shards, self._node.now() + POLL_SECONDS
+        self._poll_due = self._node.now() + POLL_SECONDS
         self._progress(self.mark)
-        if not shards.holds(shards.slots.shard_of(POSITION_KEY)):
+        if self._local_position(self.mark) is not None:
+            self._conditions.standby.lacks_position = False
+        elif self._expects_position() or not self._holds_position():
             with suppress(OSError):  # no descriptor is free
                 own, other = socket.socketpair()
                 own.sendall(encode_command((b"GET", POSITION_KEY)))
@@ -218,8 +242,13 @@ class Standby:
         replies = parser.parse(data)
         if replies and (replies[0] is None or isinstance(replies[0], bytes)):
             self._polled = replies[0]
+            self._conditions.standby.lacks_position = replies[0] is None and self._expects_position()
         if replies or not data:
-            sock.close()
+            self._end_poll()
+
+    def _end_poll(self) -> None:
+        if self._poll is not None:
+            self._poll[0].close()
             self._poll = None
 
 

@@ -25,5 +25,5 @@ def test_a_flush_on_an_abandoned_connection_is_refused(monkeypatch, new_server):
     monkeypatch.setattr(copying, "_items", lambda _: [Entry(0, b"key", b"value", 0, 0)])
     monkeypatch.setattr(copying, "Writer", MagicMock())
     mark = Mark(b"", "source:1", "history", "consumer", 15, is_copying=True)
-    assert copying.copy(MagicMock(), standby, mark, MagicMock(), refusal="") == 1
+    assert copying.copy(MagicMock(takeovers=b""), standby, mark, MagicMock(), refusal="") == 1
     assert server.client().get("key") == b"value"

@@ -1,6 +1,7 @@
 """A standby that has lost data is no complete copy, and a failed switchover does not end `follow` in silence."""
 
 import pytest
+import redis
 
 from makoredis.admin.damage import salvage
 from makoredis.admin.standby.switchover import Switchover
@@ -20,6 +21,9 @@ def source(tmp_path):
 
 
 def check_incomplete(folder, source, standby):
+    wait_for(lambda: ctl("-p", standby.port, "status")["unfinished_copies"], "the copy counts as unfinished")
+    with pytest.raises(redis.BusyLoadingError):
+        redis.Redis(port=standby.port, retry=None).get("key2")
     assert ctl("-p", standby.port, "status")["standby"]["complete_ts"] is None
     assert "no complete copy" in switch(source, standby, status=1)["error"]
     assert "--force" in ctl("-p", standby.port, "promote-standby", status=1)["error"]

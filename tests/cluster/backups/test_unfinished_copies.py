@@ -14,14 +14,19 @@ from makoredis.admin.from_redis.replay import Replay
 from makoredis.admin.from_redis.takeover import Claim, abandon
 from makoredis.admin.loader.load import Load
 from makoredis.admin.loader.target import Target
-from tests.cluster.archiving import ctl
+from makoredis.admin.standby.connection import Standby
+from makoredis.server.transfer.standby import Mark
+from tests.certificates import Authority
+from tests.cluster.archiving import Archiver, ctl
 from tests.cluster.backups.test_restore import TWO_BLOCKS, default_signals, interrupt_after_a_batch, strings
 from tests.cluster.backups.test_standby import catch_up, following, refusal
 from tests.cluster.processes import Cluster, wait_for
 from tests.compat.test_follow_completeness import VALKEY, port_of
 from tests.compat.test_rdb_tool import real_server
+from tests.compat.test_redis_files import configured
+from tools.ports import free_ports
 
-__all__ = ["default_signals"]
+__all__ = ["configured", "default_signals"]
 pytestmark = pytest.mark.usefixtures("default_signals")
 interrupt = partial(signal.raise_signal, signal.SIGINT)
 
@@ -118,6 +123,7 @@ def test_a_recovered_standby_is_no_complete_copy(tmp_path, new_server):
         with pytest.raises(redis.BusyLoadingError):
             redis.Redis(port=standby[1].port, retry=None).get("key")
         assert "no complete copy" in ctl("-p", standby[1].port, "promote-standby", status=1)["error"]
+        assert "standby without a complete copy" in refusal(tmp_path, standby[1], new_server().start())
         assert "--replace" in refusal(tmp_path, source, standby[1])
         with following(tmp_path, source, standby[1], "--replace"):
             catch_up(source, standby[1])
@@ -138,3 +144,49 @@ def test_a_standby_is_promoted_only_when_its_source_takes_no_writes(tmp_path, ne
         assert "may take" in ctl("-p", standby.port, "promote-standby", "--source-user", "other", status=1)["error"]
         source[2].kill()
         assert "every transaction" in ctl("-p", standby.port, "promote-standby")["text"]
+
+
+def test_a_source_whose_tls_port_refuses_the_tool_is_not_lost(tmp_path, new_server):
+    (port,), standby = free_ports(1), new_server().start()
+    parameters = Authority(tmp_path / "ca").parameters() | {"tls-auth-clients": "no"}
+    source = Cluster(tmp_path / "source", 1, labels=[{"tls_port": port}], parameters=parameters, disk_ballast_bytes=0)
+    with source.start():
+        with following(tmp_path, port, standby, "--source-tls", "--source-insecure"):
+            catch_up(source[1], standby)
+        for options in ([], ["--source-tls"]):
+            assert "may take writes" in ctl("-p", standby.port, "promote-standby", *options, status=1)["error"]
+        source[1].kill()
+        assert "every transaction" in ctl("-p", standby.port, "promote-standby")["text"]
+
+
+def test_half_a_copy_does_not_replace_the_dump(configured, tmp_path):
+    server = configured().start()
+    client, dump = server.client(), tmp_path / "dump.rdb"
+    assert client.set("key", 1) and client.save()
+    whole = dump.read_bytes()
+    client.execute_command("MAKO", "RESTORE", "BEGIN", "restore", "monday.backup", 1)
+    assert client.flushall()
+    with pytest.raises(redis.ResponseError, match=r"restore of monday\.backup is not finished"):
+        client.save()
+    assert client.execute_command("MAKO", "SNAPSHOT")
+    assert server.stop() == 0 and dump.read_bytes() == whole
+    client = server.start().client()
+    client.execute_command("MAKO", "RESTORE", "ABANDON")
+    assert client.save() and dump.read_bytes() != whole
+
+
+def test_the_backups_of_a_standbys_unfinished_copy_say_so(tmp_path, new_server):
+    source, standby, target = (new_server().start() for _ in range(3))
+    file, warning = tmp_path / "backup", f"unfinished standby, so it may lack keys of 127.0.0.1:{source.port}"
+    with Archiver(tmp_path).start(standby) as archiver:
+        archiver.wait()
+        mark = Mark(b"", f"127.0.0.1:{source.port}", "history", "consumer", 15, is_copying=True)
+        Standby(Address("127.0.0.1", standby.port, "default", ""), 60).set_mark(mark)
+        ctl("-p", standby.port, "backup", file)
+        during = archiver.wait()
+        with following(tmp_path, source, standby):
+            catch_up(source, standby)
+        after = archiver.wait()
+        assert warning in str(ctl("-p", target.port, "restore", file)["warnings"])
+        assert warning in str(archiver.restore(target, during)["warnings"])
+        assert warning not in str(archiver.restore(target, after)["warnings"])
