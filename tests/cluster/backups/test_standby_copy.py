@@ -26,4 +26,5 @@ def test_a_flush_on_an_abandoned_connection_is_refused(monkeypatch, new_server):
     monkeypatch.setattr(copying, "Writer", MagicMock())
     mark = Mark(b"", "source:1", "history", "consumer", 15, is_copying=True)
     assert copying.copy(MagicMock(takeovers=b""), standby, mark, MagicMock(), refusal="") == 1
+    standby.set_mark(None)  # the mocked writer has stored no position, so the keys are hidden
     assert server.client().get("key") == b"value"
