@@ -1,8 +1,8 @@
 """Decides when small keys come to rest in pages (`makoredis.data.resting`, docs/adr/0282).
 
 Nothing is packed until a node has more than `unpacked-keys` keys, or exceeds `maxmemory`. From then on a job packs the
-keys that have been awake longest, down to that number. An idle node also packs all keys that have never rested.
-With `unpacked-keys 0` each turn begins with all keys at rest.
+keys that have been awake longest, down to that number. Keys that have never rested get a quarter of it, and none on an
+idle node. With `unpacked-keys 0` each turn begins with all keys at rest.
 
 The count for `maxmemory` has a fixed *reserve* for awake keys, and falls only by what packing saves beyond it. The keys
 that reads wake have to fit into the reserve. Keys that have never rested are packed before any key is evicted or any
@@ -22,6 +22,8 @@ from makoredis.server.turn.clock import TurnClock
 from makoredis.storage.disk import Durability
 
 STEP_KEYS = 64
+FRESH_SHARE = 4
+"""The more keys a bulk load keeps awake, the more of Python's arenas stay behind nearly empty."""
 IDLE_MS = 500
 """A node is idle when it has had no write for this long."""
 SHRINK_KEYS = 10_000
@@ -110,9 +112,11 @@ class Packer:
         packing, config = self._packing(), self._config
         if not packing:
             return False
-        excess = sum([each.fresh_count + each.woken_count for _, each in packing]) - config.unpacked_keys
+        fresh_count = sum([each.fresh_count for _, each in packing])
+        excess = fresh_count + sum([each.woken_count for _, each in packing]) - config.unpacked_keys
+        fresh_excess = fresh_count - config.unpacked_keys // FRESH_SHARE
         excess_bytes = sum([each.woken_bytes for _, each in packing]) - self._reserve_bytes()
-        self._debt = min(DEBT_MAX, max(0, excess) / DEBT_KEYS)
+        self._debt = min(DEBT_MAX, max(0, excess, fresh_excess) / DEBT_KEYS)
         if config.maxmemory_bytes and excess_bytes > 0:
             self._debt = min(DEBT_MAX, max(self._debt, 8 * excess_bytes / max(1, self._reserve_bytes())))
             self._rest(max(packing, key=lambda pair: pair[1].woken_bytes)[0], STEP_KEYS, is_fresh=False)
@@ -122,9 +126,12 @@ class Packer:
             self._has_packed_fresh |= resting.fresh_count > SHRINK_KEYS
             self._rest(database, STEP_KEYS, is_fresh=True)
             return True
+        if fresh_excess > 0:
+            self._rest(database, min(fresh_excess, STEP_KEYS), is_fresh=True)
+            return True
         if excess > 0:
-            database, resting = max(packing, key=lambda pair: pair[1].fresh_count + pair[1].woken_count)
-            self._rest(database, min(excess, STEP_KEYS), is_fresh=resting.fresh_count >= resting.woken_count)
+            database = max(packing, key=lambda pair: pair[1].woken_count)[0]
+            self._rest(database, min(excess, STEP_KEYS), is_fresh=False)
             return True
         return any(database.offer_more(4 * STEP_KEYS) for database, _ in packing)
 
