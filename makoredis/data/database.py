@@ -51,8 +51,9 @@ from makoredis.data.values.scan_dict import ScanDict
 SLOT_KEYS_MAX: Final = 1024
 COUNTED_USES_MAX: Final = 1 << 16
 """The count has the uses of at most this many keys. The others rest, or have theirs in the compact table."""
-WAKING_USES: Final = 16
-"""One in this many reads or overwrites of resting keys wakes its key. So a hot key soon wakes, and a pass wakes few."""
+WAKING_READS: Final = 16
+WAKING_OVERWRITES: Final = 64
+"""One in this many uses of resting keys wakes its key. So a hot key soon wakes, and a pass over all keys wakes few."""
 _NO_DEADLINES: Final = Deadlines()
 """The same as `NO_ENTRIES`."""
 _DATABASE_SLOTS: Final = (
@@ -171,7 +172,7 @@ class Database:
         value = self.get(key) if resting is None or self.uses.rng is not None else self._awake(key)
         if value is None and resting is not None and len(record := self._record(key)) > 0:
             self._resting_uses += 1
-            if self._resting_uses % WAKING_USES != 0:
+            if self._resting_uses % WAKING_READS != 0:
                 if is_use and self.notes_uses:
                     resting.table.set_use_of_found(field_of(self.uses.at(now_ms)))
                 return resting.copy_of(record)
@@ -307,7 +308,7 @@ class Database:
         if value_in(self._slots[number], key) is not None or len(record := resting.table.find(number, key)) == 0:
             return None, 0
         self._resting_uses += 1
-        if self._resting_uses % WAKING_USES == 0:
+        if self._resting_uses % WAKING_OVERWRITES == 0:
             return None, 0
         old_ms, census = int(deadline_at(record, 0)), self._census
         new_ms = old_ms if deadline_ms < 0 else deadline_ms
@@ -528,7 +529,7 @@ class Database:
             self._trim_uses()
 
     def _trim_uses(self) -> bool:
-        return self.uses.trim(self._size - self.cold_count)
+        return self.uses.trim(self._size, self.cold_count)
 
     def note_use(self, key: bytes, now_ms: int, idle_ms: int, count: int | None) -> None:
         """Notes that a key was last used so long ago, and how often, as whoever restores it says."""

@@ -24,7 +24,7 @@ USE_COUNT_MAX: Final = 255
 RECENT_MAX = 1 << 17
 """The dict has at most this many uses. That is more than the keys that stay unpacked by default."""
 RECENT_SPARE = 128
-"""The dict has room for the keys with values in memory, a quarter more, and this many."""
+"""The dict has room for twice the keys, or with cold values for those in memory, and for this many more."""
 _MOVED_AT_ONCE: Final = 8
 _LOG_FACTOR: Final = 10
 _DECAY_MS: Final = 60_000
@@ -160,17 +160,21 @@ class Uses:
         """Returns a key's counter as it is now; 0 also if it is not known."""
         return 0 if self.rng is None else _decayed(self._find(key), now_ms - self._step_ms)
 
-    def trim(self, key_count: int) -> bool:
-        """Moves a few uses out of a full dict, given how many values are in memory. Returns whether any left."""
-        self.recent_max, before = min(RECENT_MAX, key_count + key_count // 4 + RECENT_SPARE), len(self.recent)
+    def trim(self, key_count: int, cold_count: int) -> bool:
+        """Takes a few uses out of a full dict. Returns whether any have left."""
+        room = RECENT_SPARE + (key_count - cold_count if cold_count > 0 else 2 * key_count)
+        self.recent_max, before = min(RECENT_MAX, room), len(self.recent)
+        has_room_for_keys = cold_count == 0 and room < RECENT_MAX
         for _ in range(min(before, _MOVED_AT_ONCE) if before > self.recent_max else 0):
             if len(self._next) == 0:
                 self._next = list(self.recent)
                 self._next.reverse()
             key = self._next.pop()
             use = self.recent.get(key, 0)
+            if use == 0 or (has_room_for_keys and value_in(self._slots[slot_of(key)], key) is not None):
+                continue
             # A missing key that is being used now may be about to be written.
-            if use != 0 and (self._keep(key, use) or not self._is_now(use)):
+            if self._keep(key, use) or not self._is_now(use):
                 del self.recent[key]
         return len(self.recent) < before
 

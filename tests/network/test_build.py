@@ -54,9 +54,9 @@ def test_info_and_version_say_whether_compiled_modules_are_loaded(makoredis_serv
     assert output_of(*server_command(), "--version").endswith(f", {expected}\n")
 
 
-def test_a_server_starts_without_numpy() -> None:
-    program = "import sys, makoredis.admin.start.serving; makoredis.commands.registry.load(); print(*sys.modules)"
-    assert "numpy" not in output_of(sys.executable, "-c", program).split()
+def test_a_server_starts_without_numpy_and_the_tools() -> None:
+    program = "import sys, makoredis.command_line; makoredis.commands.registry.load(); print(*sys.modules)"
+    assert {"numpy", "makoredis.admin.loader"}.isdisjoint(output_of(sys.executable, "-c", program).split())
 
 
 @pytest.mark.skipif(not os.environ.get(REQUIRE_COMPILED), reason=f"{REQUIRE_COMPILED} is not set, as it is in CI")

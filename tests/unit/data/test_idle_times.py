@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from makoredis.data import uses
-from makoredis.data.database import WAKING_USES
+from makoredis.data.database import WAKING_OVERWRITES
 from makoredis.data.effects import SetString
 from tests.unit.commands.test_module_bounds import access, run  # noqa: F401 - a fixture
 from tests.unit.data.test_resting import NOW_MS, rest
@@ -68,7 +68,7 @@ def test_a_command_that_is_no_use_keeps_the_idle_time_of_a_resting_key(access, c
         run(access, "GET k")
     space.config.uses_are_changes, database.notes_uses = is_lrm, is_lrm  # either the policy or NO-TOUCH
     access.notes_absent = command != "GET k"
-    for _ in range(2 * WAKING_USES):
+    for _ in range(2 * WAKING_OVERWRITES):
         access.now_ms += 1000
         space.note_time(access.now_ms, True)
         rest(database, now_ms=access.now_ms)

@@ -266,9 +266,9 @@ def test_looks_at_all_keys_wake_none():
 def test_reads_wake_a_hot_key_and_never_raise_the_count(small_pages):
     space, database = filled(400)
     before = sum(database.counts()) - database.saved_bytes(True)
-    for number in [*range(400), *[7] * databases.WAKING_USES]:
+    for number in [*range(400), *[7] * databases.WAKING_READS]:
         assert run(space, "GET", b"key:%d" % number) == session(number)
-    assert not database._record(b"key:7") and database.resting.woken_count <= 400 // databases.WAKING_USES + 1
+    assert not database._record(b"key:7") and database.resting.woken_count <= 400 // databases.WAKING_READS + 1
     assert sum(database.counts()) - database.saved_bytes(True) == before
     rest(database)
     assert sum(database.counts()) - database.saved_bytes(True) <= before and database.resting.woken_bytes == 0
@@ -276,9 +276,9 @@ def test_reads_wake_a_hot_key_and_never_raise_the_count(small_pages):
 
 def test_overwrites_wake_a_hot_key_and_few_others():
     space, database = filled(400)
-    for number in [*range(400), *[7] * databases.WAKING_USES]:
+    for number in [*range(400), *[7] * databases.WAKING_OVERWRITES]:
         run(space, "SET", b"key:%d" % number, session(number + 1), now_ms=NOW_MS + 8 * number)
-    assert not database._record(b"key:7") and database.resting.woken_count <= 400 // databases.WAKING_USES + 1
+    assert not database._record(b"key:7") and database.resting.woken_count <= 400 // databases.WAKING_OVERWRITES + 1
     assert len(database.uses.recent) == database.resting.woken_count
     for number in range(400):
         key = b"key:%d" % number

@@ -56,7 +56,7 @@ def test_uses_of_missing_keys_are_forgotten_and_those_of_others_are_not() -> Non
     for now_ms, name in enumerate(NAMES, 9):
         database.note_use_now(name, now_ms)
         assert name in database.uses.recent, "it may be about to be written"
-    assert len(database.uses.recent) <= RECENT_SPARE + 1 and database.uses.last_ms(b"there") == 8
+    assert len(database.uses.recent) <= RECENT_SPARE + 2 and database.uses.recent[b"there"] >> 8 == 8
 
 
 def test_a_database_frees_the_deadlines_of_deleted_keys() -> None:
