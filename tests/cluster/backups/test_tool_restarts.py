@@ -13,7 +13,8 @@ from makoredis.admin.common.cluster import member_addresses
 from makoredis.admin.common.wire import Address, Refused
 from makoredis.server.transfer.archives import HoldRequest
 from tests.cluster.archiving import Archiver, ctl, now_ts
-from tests.cluster.processes import Cluster
+from tests.cluster.processes import Cluster, wait_for
+from tests.forked_process import MAKOCTL, start_forked
 
 
 def address(node):
@@ -38,6 +39,42 @@ def test_tools_start_while_their_first_node_is_dead(tmp_path, monkeypatch):
             seeds.first_member([address(cluster[1])], 0)
         file.write_text("damaged")
         assert len(member_addresses(seeds.first_member([address(cluster[1]), address(cluster[2])], 10))) == 3
+
+
+def test_follow_and_changes_resume_without_their_first_nodes(tmp_path):
+    def start(words, **program):
+        tools.append(start_forked(words, tmp_path / f"{words[0]}.log", **program))
+
+    def copies(value):
+        wait_for(lambda: source[2].client().set("key", value), "the source takes a write")
+        wait_for(lambda: target[2].client().get("key") == value, "the standby has the write")
+        wait_for(lambda: b'"key","%s"' % value in (tmp_path / "changes.log").read_bytes(), "the write is printed")
+
+    def start_both():
+        (tmp_path / "changes.log").write_text("")
+        start(["follow", f"127.0.0.1:{source[1].port},127.0.0.1:{source[3].port}", "--port", str(target[1].port)])
+        start(["changes", "--port", str(source[1].port)], program=MAKOCTL)
+        wait_for(lambda: "position" in (tmp_path / "changes.log").read_text(), "the feed has begun")
+
+    def kill(processes):
+        while processes:
+            processes[-1].kill()
+            processes.pop().wait()
+
+    source, target, tools = *(Cluster(tmp_path / name, 3, disk_ballast_bytes=0) for name in "ab"), []
+    with source.start(), target.start():
+        try:
+            start_both()
+            copies(b"before")
+            kill(tools)
+            source[1].kill()
+            target[1].kill()
+            start_both()
+            copies(b"after")
+            assert "resumed at" in (tmp_path / "follow.log").read_text()
+        finally:
+            kill(tools)
+            print((tmp_path / "follow.log").read_text())
 
 
 def test_a_stalled_archive_degrades_health_until_it_is_retired(tmp_path):
