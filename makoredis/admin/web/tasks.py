@@ -48,13 +48,13 @@ class Tasks:
             channel.watch(channel.events)
 
     def tick(self) -> None:
-        """Ends the waits whose time has come."""
+        """Ends the waits whose time has come. A task first gets the input that came while the loop was held up."""
         now = uptime_seconds()
         for task in list(self.live):
+            if now >= min(task.deadline, task.wakes_at):
+                task.resume()
             if now >= task.deadline:
                 task.resume(Timeout())
-            elif now >= task.wakes_at:
-                task.resume()
 
 
 class Task:
