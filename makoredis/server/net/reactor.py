@@ -632,7 +632,7 @@ class Reactor:
         """Ends the refusals behind a timeout when the pipeline or the outage is over."""
         connection = session.connection
         is_quiet = not connection.backlog and self.clock.steady - connection.last_active > PATIENCE_SECONDS
-        if is_quiet or not self._lacks_leader():
+        if is_quiet or not (len(session.unfenced) > 0 or self._lacks_leader()):
             session.end_overdue_input()
 
     def _drop_if_abandoned(self, session: Session) -> None:

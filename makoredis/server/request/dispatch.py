@@ -277,11 +277,12 @@ class Dispatcher:
             return True
         if not self.conditions.is_paused() and self.pause.holds(session, route, argv):
             return True
-        if not is_routed(route, self.node):
+        if not is_routed(route, self.node) and (route.name != "WATCH" or session.multi is not None):
             return False
         shards = self.node.shards
         needed = shards_for(shards.slots, names_of(route, argv, session.database))
-        return any(shard in session.stalled or not shards.leaders.answers(shard) for shard in needed)
+        stuck = [*session.stalled, *session.unfenced]
+        return any(shard in stuck or not shards.leaders.answers(shard) for shard in needed)
 
     def _queue(self, session: Session, route: Route, argv: list[bytes]) -> None:
         assert session.multi is not None

@@ -107,7 +107,7 @@ class Session(Client):
     def take_overdue(self) -> bool:
         """Returns whether the next command is overdue, and counts it off."""
         if self.overdue == 0:
-            self.stalled = ()  # input that may never end is refused only while a leader is missing
+            self.stalled = ()  # input that may never end is refused only while a leader is missing or owes a fence
             return self.has_overdue_input
         self.add_overdue(-1)
         return True

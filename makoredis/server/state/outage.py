@@ -7,7 +7,8 @@ A blocking or subscribing command gets no such error, but a closed connection (`
 
 A request waits for `request-timeout-ms`. When it gives up, the commands that the client has already sent behind it are
 *overdue*: they are refused at once while their leader is missing, so a pipeline waits once. If the node had stopped
-reading the pipeline, all further input is overdue until the client pauses or the leaders are back.
+reading the pipeline, all further input is overdue until the client pauses or the leaders are back. A leader
+that is heard counts as back once it has answered the fence behind a write that was given up (`delays.fences`).
 """
 
 from collections.abc import Sequence

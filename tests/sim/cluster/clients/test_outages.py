@@ -5,6 +5,7 @@ from statistics import median
 
 import pytest
 
+from makoredis.server.execute.leader import Leader
 from makoredis.server.execute.waiters import Waiters
 from makoredis.server.net import reactor
 from tests.sim.cluster.spread import SpreadWorld
@@ -206,3 +207,34 @@ def test_a_leader_that_ignores_arrival_times_is_noticed(monkeypatch):
 def test_the_previous_level_has_no_arrival_times(monkeypatch):
     monkeypatch.delattr(Waiters, "backdate")
     assert sorted(jobs_after(SpreadWorld(level_max=OLD), FAULTS["failover"], "BLPOP b c 0")) == [*range(6)]
+
+
+def test_a_pipeline_with_watches_waits_for_one_timeout():
+    world = World()
+    world.ask(1, "CONFIG SET request-timeout-ms 2000")
+    lose_majority(world)
+    client = world.send(1, "WATCH key", "MULTI", "SET key 1", "EXEC")
+    world.run(100)
+    for line in ["WATCH key", "MULTI", "SET key 1", "EXEC"] * 4:
+        client.say(line.encode().split())
+    world.run(2400)
+    assert len(replies(client)) == 20 and all(str(reply).startswith("CLUSTERDOWN") for reply in replies(client)[::4])
+    assert all(str(reply).startswith(("CLUSTERDOWN", "EXECABORT")) for reply in replies(client)[3::4])
+
+
+def test_a_long_pipeline_waits_for_one_timeout_at_a_leader_that_is_heard_but_stuck(monkeypatch):
+    monkeypatch.setattr(reactor, "WINDOW_BYTES", 100_000)
+    world = SpreadWorld()
+    world.ask(1, "CONFIG SET request-timeout-ms 2000")
+    with monkeypatch.context() as stuck:
+        stuck.setattr(Leader, "run", lambda self, batch: None)
+        client = world.send(1, *[["SET", "c", "v" * 1000]] * 1000)
+        for _ in range(70):
+            client.say([b"INCR", b"{c}count"])
+            world.run(50)
+        assert len(replies(client)) == 1070
+    world.node(1).hang_up(2)  # so the fence is sent again
+    for _ in range(40):
+        client.say([b"INCR", b"{c}count"])
+        world.run(50)
+    assert replies(client)[-1] == world.ask(1, "INCRBY {c}count 0") > 10 and not client.session.has_overdue_input
