@@ -40,7 +40,7 @@ REDIS_8_VALUES: Final = 10
 """Shared parameters may name the newer classes of notifications, which are then logged, and the `-lrm` policies."""
 
 RENEWALS: Final = 10
-"""A coordinator renews a large attempt by a short message, and asks its participants for no patience."""
+"""A coordinator renews a large attempt by a short message, and asks for no patience. Keepalives may be `LOCAL`."""
 
 ARRIVAL_TIMES: Final = 10
 """A node tells a leader how long a blocked client has waited, so that the client keeps its place after a fault."""

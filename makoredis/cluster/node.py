@@ -325,6 +325,11 @@ class Node(Host):
         self.outbox.say_alive()
         self.shards.keep_locks(self.now())
 
+    def note_local_command(self, *, is_running: bool) -> None:
+        """Notes the start or end of a run that holds no lock on another node. Meanwhile, keepalives renew nothing."""
+        if self.is_replicated:
+            self.keepalives.mark(is_running and self.levels.active >= RENEWALS)
+
     def note_alive(self, peer: NodeId, *, is_working: bool) -> None:
         """Counts a peer as heard, because of a piece of a long message, or of a keepalive if it `is_working`."""
         self.connectivity.note_alive(peer, self.now())
@@ -332,14 +337,14 @@ class Node(Host):
             core.note_alive(peer, is_working)
         self.shards.note_alive(peer)
 
-    def note_progress(self, peer: NodeId, *, is_working: bool) -> None:
-        """Has transactions wait for a peer that exchanges one long message with this node, or that `is_working`."""
+    def note_progress(self, peer: NodeId, *, renews: bool) -> None:
+        """Has transactions wait for a peer that sends keepalives, or exchanges one long message with this node."""
         shards = self.shards
         shards.coordinator.hold_repeats([each for each in shards.slots.shards if shards.leaders.of(each)[0] == peer])
         for replica in shards.replicas.values():
             if replica.participant is not None:
                 replica.announce()
-                replica.participant.two_phase.wait_for(peer, is_working=is_working)
+                replica.participant.two_phase.wait_for(peer, renews=renews)
 
     def is_member(self) -> bool:
         """Whether this node belongs to the cluster, so that it gets definitions and changes."""
@@ -565,7 +570,7 @@ class Node(Host):
             for message in transport.long_messages(peer):
                 self.inbox.note_working(peer, message, 0)
             if peer in self.inbox.long_work.busy_peers(self.now(), self.settings.tick_seconds):
-                self.note_progress(peer, is_working=False)
+                self.note_progress(peer, renews=False)
 
     def _choose_syncs(self) -> None:
         must_sync = self.effective_durability() is Durability.SYNC or self._unwritten_terms > 0

@@ -26,7 +26,7 @@ from makoredis.cluster.net.messages import (
     ToShard,
     TurnedAway,
 )
-from makoredis.cluster.net.watcher import FIRST
+from makoredis.cluster.net.watcher import FIRST, LOCAL
 from makoredis.cluster.watermark.recency import Recency
 from makoredis.consensus.messages import Heartbeat, Message, Quiesce, TimeoutNow, decode_message
 from makoredis.storage.disk import Durability
@@ -177,7 +177,7 @@ class Inbox:
             self.long_work.end(peer, COMMAND)
         self.note_working(peer, COMMAND, node.settings.election_ticks)
         node.note_alive(peer, is_working=True)
-        node.note_progress(peer, is_working=True)
+        node.note_progress(peer, renews=not keepalives.endswith(LOCAL))
 
     def log(self, level: str, text: str) -> None:
         console.log(level, text)

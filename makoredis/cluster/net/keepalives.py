@@ -5,6 +5,7 @@ a frame that is half sent. They bypass TLS, because its state is in the node's p
 socket before TLS reads it. A forged keepalive can only delay an election.
 """
 
+import ctypes
 import os
 import socket
 import ssl
@@ -12,6 +13,8 @@ import subprocess
 import sys
 from collections.abc import Callable
 from math import inf
+from mmap import mmap
+from typing import BinaryIO
 
 from makoredis.base.ids import NodeId
 from makoredis.cluster.net import watcher
@@ -19,19 +22,29 @@ from makoredis.cluster.net import watcher
 RESTART_SECONDS = 10.0
 """The process is started at most this often."""
 _READ_BYTES = 4096
+_MFD_CLOEXEC = 1
 
 
 def take_keepalives(sock: socket.socket) -> bytes:
     """Reads the keepalives that are next on a connection that this node has dialled. Raises: what `recv` raises."""
     receive = super(ssl.SSLSocket, sock).recv if isinstance(sock, ssl.SSLSocket) else sock.recv
     data: bytes = receive(_READ_BYTES, socket.MSG_PEEK)
-    count = len(data) - len(data.lstrip(watcher.FIRST + watcher.NEXT))
+    count = len(data) - len(data.lstrip(watcher.ALL_BYTES))
     return receive(count) if count else b""
 
 
 def _is_python(executable: str | None) -> bool:
     """In a frozen program or an embedding server, `sys.executable` is that program."""
     return os.path.basename(executable or "").startswith("python")
+
+
+def _memory_file() -> BinaryIO:
+    """Returns a file in memory with one zero byte. Raises: OSError."""
+    descriptor = ctypes.CDLL(None, use_errno=True).memfd_create(b"keepalives", _MFD_CLOEXEC)  # conda's `os` lacks it
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    os.write(descriptor, b"\0")
+    return open(descriptor, "r+b")
 
 
 class Keepalives:
@@ -49,6 +62,8 @@ class Keepalives:
         self._process: subprocess.Popen[bytes] | None = None
         self._control: socket.socket | None = None
         self._ticks_fd = -1
+        self._mark: mmap | bytearray = bytearray(1)
+        """The process reads this byte, once it runs."""
         self._start_due = inf
 
     def enable(self) -> None:
@@ -64,6 +79,10 @@ class Keepalives:
         """Has the process close its copy of a connection. The peer sees the end only then."""
         if self._sockets.pop(peer, None) is not None:
             self._send(peer, [])
+
+    def mark(self, is_local: bool) -> None:
+        """Tells the process whether the loop is running a command that holds no lock on another node."""
+        self._mark[0] = is_local
 
     def tick(self) -> None:
         """Tells the process that the loop runs."""
@@ -83,6 +102,7 @@ class Keepalives:
         if self._control is not None:
             self._control.close()
         self._process = self._control = None
+        self._mark = bytearray(1)
 
     def _start(self) -> None:
         if getattr(sys, "frozen", False) or not (_is_python(sys.executable) and os.path.isfile(watcher.__file__)):
@@ -92,14 +112,15 @@ class Keepalives:
         self._start_due = self._now() + RESTART_SECONDS
         self._control, other_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._control.setblocking(False)
-        with other_end, open("/proc/thread-self/stat", "rb") as stat:
+        with other_end, open("/proc/thread-self/stat", "rb") as stat, _memory_file() as mark:
+            self._mark, fds = mmap(mark.fileno(), 1), [stat.fileno(), mark.fileno()]
             self._process = subprocess.Popen(
-                [sys.executable, "-I", "-S", watcher.__file__, str(stat.fileno()), str(self._period_seconds)],
+                [sys.executable, "-I", "-S", watcher.__file__, *map(str, fds), str(self._period_seconds)],
                 bufsize=0,
                 stdin=subprocess.PIPE,
                 stdout=other_end.fileno(),
                 stderr=subprocess.DEVNULL,
-                pass_fds=[stat.fileno()],
+                pass_fds=fds,
             )
         assert self._process.stdin is not None
         self._ticks_fd = self._process.stdin.fileno()

@@ -44,7 +44,7 @@ from makoredis.cluster.net.messages import (
 )
 from makoredis.cluster.net.names import Lookup
 from makoredis.cluster.net.proof import PROOF_REQUIRED, Call
-from makoredis.cluster.net.watcher import FIRST, NEXT
+from makoredis.cluster.net.watcher import ALL_BYTES
 from resp.encode import encode_command
 
 QUEUE_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -644,7 +644,7 @@ class Transport:
             link.retry_at = self.now() + DIAL_SECONDS
             self._queue_hello(link, own_proof)
         elif call.is_proven():
-            link.call, link.response = None, call.rest().lstrip(FIRST + NEXT)
+            link.call, link.response = None, call.rest().lstrip(ALL_BYTES)
             if link.address in self._refusals.get(link.node, ()):
                 link.state, link.retry_at = "on trial", self.now() + DIAL_SECONDS
             else:

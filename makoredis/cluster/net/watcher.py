@@ -6,6 +6,9 @@ own (`keepalives` starts it), and imports only the standard library.
 The node writes a byte to the program's standard input at each tick. If a whole period passes without a tick while the
 loop's thread uses CPU time, each peer gets one byte, a *keepalive*. A loop that is stopped, or blocked in a system
 call, uses no CPU time and gets none. A loop that spins gets them for `PERIODS_MAX` periods.
+
+The node also shares one byte of memory, which is set while it runs a command that holds no lock on another node.
+`LOCAL` then follows each keepalive, so that no shard keeps the node's cross-shard transactions for that long.
 """
 
 import os
@@ -18,6 +21,9 @@ import time
 FIRST = b"\xc0"
 NEXT = b"\xc1"
 """These are the keepalives of one stall. Neither begins a TLS record or a `Refusal`."""
+LOCAL = b"\xc2"
+"""This follows a keepalive if no cross-shard transaction is the cause of the stall; from feature level 10 on."""
+ALL_BYTES = FIRST + NEXT + LOCAL
 PERIODS_PER_TIMEOUT = 5
 PERIODS_MAX = 60 * PERIODS_PER_TIMEOUT
 """A loop that has not ticked for 60 election timeouts counts as hung."""
@@ -35,7 +41,7 @@ class Watch:
         self._silent_periods = 0
         self._keepalive = FIRST
 
-    def look(self, has_ticked: bool, cpu_seconds: float) -> bytes:
+    def look(self, has_ticked: bool, cpu_seconds: float, is_local: bool = False) -> bytes:
         """Returns the keepalive for a period in which the node has used this much CPU time, or no bytes."""
         if has_ticked:
             self._silent_periods, self._keepalive = 0, FIRST
@@ -44,7 +50,7 @@ class Watch:
         if self._silent_periods > PERIODS_MAX or cpu_seconds < CPU_SHARE_MIN * self.period_seconds:
             return b""
         keepalive, self._keepalive = self._keepalive, NEXT
-        return keepalive
+        return keepalive + LOCAL if is_local else keepalive
 
 
 def _serve(control: socket.socket, connections: dict[bytes, int], seconds: float) -> bool:
@@ -81,7 +87,7 @@ def cpu_seconds_in(stat: bytes) -> float | None:
     return None if flags & _DYING else (user_ticks + system_ticks) / os.sysconf("SC_CLK_TCK")
 
 
-def _watch(stat_fd: int, period_seconds: float) -> None:
+def _watch(stat_fd: int, mark_fd: int, period_seconds: float) -> None:
     """Runs until the node dies. Standard output is the socket over which it sends its connections."""
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)  # they are meant for the node, which may take long to stop
@@ -93,7 +99,7 @@ def _watch(stat_fd: int, period_seconds: float) -> None:
         before, cpu_seconds = cpu_seconds, cpu_seconds_in(os.pread(stat_fd, 4096, 0))  # this raises once it has ended
         if cpu_seconds is None:
             return
-        keepalive = watch.look(_has_ticked(), cpu_seconds - before)
+        keepalive = watch.look(_has_ticked(), cpu_seconds - before, os.pread(mark_fd, 1, 0) != b"\0")
         for fd in connections.values() if keepalive else ():
             try:
                 os.write(fd, keepalive)
@@ -102,4 +108,4 @@ def _watch(stat_fd: int, period_seconds: float) -> None:
 
 
 if __name__ == "__main__":
-    _watch(int(sys.argv[1]), float(sys.argv[2]))
+    _watch(int(sys.argv[1]), int(sys.argv[2]), float(sys.argv[3]))

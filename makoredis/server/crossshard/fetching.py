@@ -14,6 +14,7 @@ from typing import Final
 from makoredis.base import console
 from makoredis.base.clock import HybridClock
 from makoredis.base.errors import ClientError, Fatal, Unreadable
+from makoredis.base.ids import ShardId
 from makoredis.base.record import changed, from_wire_text, wire_encode
 from makoredis.cluster.full_disk import refusal_for
 from makoredis.cluster.node import Node
@@ -271,7 +272,10 @@ class Fetching:
         clock = self.clock.new_hybrid()
         clock.fixed_ts = ts
         clock.note_shown(max([each.shown_us for each in surveys.values()]), ts)
+        is_led_here = all(self.shards.leaders.of(ShardId(shard))[0] == self.shards.node for shard in results)
+        self.node.note_local_command(is_running=is_led_here or group.runs_unlocked)
         scratch = self._try(group.members, group.owners, values, clock, run)
+        self.node.note_local_command(is_running=False)
         if scratch.missing:
             return None
         if not self.oversize.takes((scratch.effects, scratch.notices)):  # a commit has them all

@@ -400,6 +400,7 @@ class Leader:
             execution = self._begin(participant, is_write=is_write)
             execution.awaited_shards = awaited if len(requests) > 1 else None
             count, is_slow = 0, False
+            self.node.note_local_command(is_running=True)
             for request in requests:
                 execution.run(request)
                 if request.blocked_on is not None:
@@ -409,6 +410,7 @@ class Leader:
                 is_slow = request.stop != NO_STOP and self._was_slow(request)
                 if is_slow or execution.is_full():
                     break
+            self.node.note_local_command(is_running=False)
             if is_slow:  # it runs again, and the others start again behind it
                 for request in requests[count:]:
                     request.set_result(b"", 0, NO_NANOS, NO_STOP)

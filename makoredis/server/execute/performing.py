@@ -83,7 +83,10 @@ class Performer:
 
     def run_request(self, request: Request, shard: int, access: Access) -> bytes:
         """Runs a request as a transaction of its own. Returns its encoded `Result`."""
-        return self._guarded(access, partial(self._run_request, access, request, shard), None)
+        self.node.note_local_command(is_running=True)
+        results = self._guarded(access, partial(self._run_request, access, request, shard), None)
+        self.node.note_local_command(is_running=False)
+        return results
 
     def run_part(self, access: Access, encoded: bytes) -> bytes:
         """Does a shard's part of a transaction."""

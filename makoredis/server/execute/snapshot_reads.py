@@ -50,7 +50,9 @@ class SnapshotReads:
     def read(self, shard: int, request: Request) -> None:
         """Runs plain reads of one shard's keys."""
         access = self.view(shard)
+        self.node.note_local_command(is_running=True)
         Execution(self.handlers, access, None, is_write=False, is_shared=False).run(request)
+        self.node.note_local_command(is_running=False)
         assert not access.effects, "a read has changed a snapshot"
 
     def has(self, names: Iterable[Name]) -> bool:

@@ -11,7 +11,7 @@ import pytest
 
 from makoredis.base.ids import NodeId
 from makoredis.cluster.net.keepalives import RESTART_SECONDS, Keepalives, take_keepalives
-from makoredis.cluster.net.watcher import FIRST, NEXT, PERIODS_MAX, Watch, cpu_seconds_in
+from makoredis.cluster.net.watcher import FIRST, LOCAL, NEXT, PERIODS_MAX, Watch, cpu_seconds_in
 
 PEER = NodeId(2)
 
@@ -47,6 +47,14 @@ def work_until_readable(sock):
     while not select.select([sock], [], [], 0)[0]:
         assert time.monotonic() < ends
         sum(range(1_000_000))  # one call into C
+
+
+@pytest.mark.parametrize("is_local", [True, False])
+def test_a_keepalive_says_whether_the_command_is_on_one_shard(watched, is_local):
+    keepalives, _, there, _, lines = watched
+    keepalives.mark(is_local)
+    work_until_readable(there)
+    assert take_keepalives(there).endswith(LOCAL) == is_local and not lines
 
 
 def test_a_peer_gets_keepalives_and_then_the_end_of_its_connection(watched):

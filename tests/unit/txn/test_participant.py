@@ -106,7 +106,7 @@ def test_a_long_vote_is_not_repeated_while_it_is_on_its_way() -> None:
     vote(participant)
     for tick in range(100 + QUIET_TICKS):
         if tick <= 100:
-            participant.two_phase.wait_for(0, is_working=False)
+            participant.two_phase.wait_for(0, renews=False)
         participant.tick(participant.now_us + 50_000)
         participant.step(prepare())
     assert not participant.take_output().to_nodes

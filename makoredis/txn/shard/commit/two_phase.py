@@ -69,14 +69,14 @@ class TwoPhaseCommit:
         self.state.long_responses.tick()
         self.state.check_postponed()
 
-    def wait_for(self, node: int, *, is_working: bool) -> None:
-        """Notes a node's progress: it exchanges a long message with this one, or it `is_working`.
+    def wait_for(self, node: int, *, renews: bool) -> None:
+        """Notes a node's progress: it exchanges a long message with this one, or sends keepalives.
 
-        A working coordinator cannot renew its attempts, so its keepalives do that.
+        A coordinator that works on an attempt cannot renew it. So a keepalive `renews` all of them, unless it is local.
         """
         state = self.state
         state.long_responses.wait_for(node)
-        if not is_working:
+        if not renews:
             return
         for item in state.prepared.values():
             if item.prepare.coordinator == node:

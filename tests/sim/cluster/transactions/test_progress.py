@@ -2,9 +2,11 @@
 
 import pytest
 
+from makoredis.cluster.net import watcher
 from makoredis.cluster.node import Node
 from makoredis.server.crossshard import fetching
 from makoredis.server.crossshard.workspace import Scratch
+from makoredis.server.execute.loop import Execution
 from makoredis.txn.messages import Renew
 from makoredis.txn.shard.commit.long_responses import LongResponses
 from tests.sim.cluster.spread import SpreadWorld
@@ -58,7 +60,7 @@ def test_a_long_command_over_several_shards_runs_once(monkeypatch, is_escalated,
 
 
 def test_ignored_keepalives_are_noticed(monkeypatch):
-    monkeypatch.setattr(Node, "note_progress", lambda self, node, is_working: None)
+    monkeypatch.setattr(Node, "note_progress", lambda self, node, renews: None)
     world = SpreadWorld()
     world.ask(1, "CONFIG SET request-timeout-ms 3000")
     assert long_command(world, monkeypatch, 2000)[1] > 1
@@ -75,7 +77,7 @@ def test_void_runs_use_up_a_requests_timeout(monkeypatch):
 
 def test_a_long_command_ends_at_the_previous_level(monkeypatch):
     """Participants ignore keepalives, as those of the previous release do."""
-    monkeypatch.setattr(Node, "note_progress", lambda self, node, is_working: None)
+    monkeypatch.setattr(Node, "note_progress", lambda self, node, renews: None)
     world = SpreadWorld(level_max=OLD)
     reply, run_count = long_command(world, monkeypatch, 2000)
     assert reply == 1 and run_count <= 3  # the return of a leadership costs one more
@@ -136,3 +138,39 @@ def test_a_read_with_a_long_response_is_queued_without_a_retry():
     before, client = attempts(world), world.send(1, "MGET c a")
     world.until(lambda: replies(client))
     assert replies(client) == [[value, "new"]] and attempts(world) - before == 1 and client.waited_ms() < 50
+
+
+def bystander_wait_ms(world, monkeypatch, in_flight, command, run=Execution.run):
+    """Has node 1 run a long command on one shard, with a transaction in flight. Returns how long node 2's one takes."""
+    process, writers = world.node(1), []
+
+    def run_slowly(execution, request):
+        run(execution, request)
+        if request.commands[0][0] in (b"SORT", b"EVAL"):
+            process.node.keepalives.watch(world.clock.now + 8000 * MS)
+            world.clock.after(100 * MS, lambda: writers.append(world.send(2, "MSET {c}x 1 {a}y 1")))
+            process.pause_within_turn(8000 * MS)
+            process.before_read()
+
+    monkeypatch.setattr(Execution, "run", run_slowly)
+    world.ask(1, "MSET a 1 b 1 c 1")
+    world.run(200)
+    world.message_us = 5 * MS
+    client = world.send(1, in_flight)
+    while not world.participant(2).prepared:
+        world.clock.run_next()
+    sorter = world.send(1, command)
+    world.until(lambda: replies(client) and replies(sorter) and replies(writers[0]), 20_000)
+    assert [replies(each) for each in (client, sorter, *writers)] == [["OK"], [0], ["OK"]]
+    return writers[0].waited_ms()
+
+
+@pytest.mark.parametrize("command", ["SORT {b}list STORE {b}sorted", ["EVAL", "return 0", "1", "{b}list"]])
+@pytest.mark.parametrize("in_flight", ["MSET a 2 c 2", "MSET b 2 c 2", "RENAME a c", "RENAME b c"])
+def test_a_long_command_on_one_shard_does_not_hold_up_transactions_on_others(monkeypatch, in_flight, command):
+    assert bystander_wait_ms(SpreadWorld(), monkeypatch, in_flight, command) < 3000
+
+
+def test_the_previous_level_has_no_local_keepalives(monkeypatch):
+    monkeypatch.setattr(watcher, "LOCAL", None)
+    assert bystander_wait_ms(SpreadWorld(level_max=OLD), monkeypatch, "MSET a 2 c 2", "SORT {b}l STORE {b}s") > 0
