@@ -4,7 +4,7 @@ What is installed is the same Python either way: without a compiler, with one th
 something), or with MAKOREDIS_PLAIN=1, all modules run as they are, and more slowly. Why: docs/adr/0052.
 With MAKOREDIS_REQUIRE_COMPILED=1, as in CI and the Dockerfile, the build fails instead.
 
-mypyc translates all hot modules at every build. The C compiler sees only what has changed (docs/adr/0133).
+mypyc translates all hot modules at every build. The C compiler sees only what has changed (docs/adr/0052).
 """
 
 import gc

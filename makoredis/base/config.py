@@ -45,7 +45,7 @@ class NodeConfig:
     """Where it lists a master as a replica too (docs/adr/0115); 0: nowhere."""
     sentinel_port: int = 0
     sentinel_tls_port: int = 0
-    """Where the node is a Sentinel and nothing else (docs/adr/0288); 0: nowhere."""
+    """Where the node is a Sentinel and nothing else (docs/adr/0115); 0: nowhere."""
     peer_port: int = 0
     http_port: int = 0
     """For metrics, health and a page that shows the cluster; 0: nowhere."""

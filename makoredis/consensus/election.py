@@ -8,7 +8,7 @@ Nobody consents while it hears a live leader, with one exception: a leader that 
 That promise, kept for an election timeout after the last message of a leader *of any term*, is what leader leases
 stand on; it also binds a node's own candidacy.
 
-Timeouts are ranked (docs/adr/0294): the replicas that may lead campaign one after the other, in an order that each
+Timeouts are ranked (docs/adr/0010): the replicas that may lead campaign one after the other, in an order that each
 computes by itself. Ranks decide only when a replica asks, never who gets a vote.
 """
 

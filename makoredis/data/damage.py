@@ -1,4 +1,4 @@
-"""A value that cannot be decoded, or that an effect cannot be applied to, costs only its key (docs/adr/0170).
+"""A value that cannot be decoded, or that an effect cannot be applied to, costs only its key (docs/adr/0143).
 
 The key gets a `Marked` in place of its value, and the replica goes on with all others. Only a write that replaces the
 whole value removes the mark. Failures that say nothing about the value, such as those of the disk or of the memory,

@@ -35,7 +35,7 @@ _unpack_facts = msgspec.msgpack.Decoder(list[tuple[int, int, int, bytes, bytes]]
 @record
 class Sizes:
     value_bytes: int
-    """A smaller value is not paged: appending its effects to its row writes less (docs/adr/0095)."""
+    """A smaller value is not paged: appending its effects to its row writes less (docs/adr/0003)."""
     page_bytes: int
     page_length: int
     """Of a list's pages."""

@@ -1,4 +1,4 @@
-"""Large collections ⇄ parts of bounded size, so that neither writing nor loading one blocks a node (docs/adr/0095).
+"""Large collections ⇄ parts of bounded size, so that neither writing nor loading one blocks a node (docs/adr/0003).
 
 A part is a letter and MessagePack; the letters are a file format. The first part has the type, and the following ones
 have elements. These are the *base*. Behind it come the effects since then (`makoredis.txn.state.journal`).

@@ -1,4 +1,4 @@
-"""One digest for the small keys of a run of positions, by which a comparison skips them (docs/adr/0172).
+"""One digest for the small keys of a run of positions, by which a comparison skips them (docs/adr/0143).
 
 It is the sum of one term for each key, so a replica can take some keys earlier than others. A term covers the name,
 the deadline and the bytes that a block stores. Unlike `digest`, it depends on how a value is encoded. So equal sums

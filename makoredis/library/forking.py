@@ -1,4 +1,4 @@
-"""Keeps a database's lock, files, ports and connections out of the program's forked children (docs/adr/0117).
+"""Keeps a database's lock, files, ports and connections out of the program's forked children (docs/adr/0091).
 
 A child gets a copy of every descriptor, and a lock or a port is free only when all copies are closed. So the child
 drops its copies, and `fork` returns in the parent only then: the parent may close and reopen the database at once.

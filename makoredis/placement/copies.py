@@ -1,4 +1,4 @@
-"""Decides whether a cluster can do without the copies that some nodes hold (docs/adr/0235).
+"""Decides whether a cluster can do without the copies that some nodes hold (docs/adr/0155).
 
 The planner and `--repair` give copies up while the cluster runs, so the rest must have everything and a majority.
 `makoctl recover` and `--alone` give up a majority and accept the loss of its last writes, but not of a whole group.

@@ -1,4 +1,4 @@
-"""The planner: from the state of a cluster to the next few steps (docs/adr/0102).
+"""The planner: from the state of a cluster to the next few steps (docs/adr/0100).
 
 It keeps no state, so any metadata leader continues where the last one stopped. `replicas` decides on moves, and
 `leaders` evens out the leaderships. Without a replication factor every node has every shard, and only the preference

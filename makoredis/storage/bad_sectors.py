@@ -1,4 +1,4 @@
-"""Makes an unreadable sector read as zeros, and keeps the store from trusting those zeros (docs/adr/0173).
+"""Makes an unreadable sector read as zeros, and keeps the store from trusting those zeros (docs/adr/0156).
 
 LevelDB maps its tables and `synced` maps its file. Where `read` would fail with EIO, an access to a mapping raises
 SIGBUS, in whichever thread makes it. The handler maps a page of zeros over the bad one, and the access is repeated.

@@ -1,4 +1,4 @@
-"""Keeps a failure of the disk from crashing LevelDB during a manual compaction (docs/adr/0231).
+"""Keeps a failure of the disk from crashing LevelDB during a manual compaction (docs/adr/0076).
 
 LevelDB up to 1.23 returns from `compact_range` at the first background error, and the compaction that still runs then
 follows a null pointer (google/leveldb, eb31d19). Two things can record such an error meanwhile: the flush of a write

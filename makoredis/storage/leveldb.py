@@ -2,7 +2,7 @@
 
 LevelDB keeps one compaction thread and one table of locks per process, in static variables. A forked child inherits
 the variables but not the thread, so its first full write buffer would wait for ever. If an ancestor has used LevelDB,
-a child therefore loads a private copy of the binding and the library, with new variables (docs/adr/0117).
+a child therefore loads a private copy of the binding and the library, with new variables (docs/adr/0091).
 """
 
 import ctypes

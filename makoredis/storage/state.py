@@ -9,7 +9,7 @@ What decides which rows are due lives above; here are the rows and their batches
 * A value above PIECE_BYTES_MAX is cut into pieces under keys that carry the row's index. Pieces are written before
   their row, in batches of their own, and the row's batch makes them valid and drops the pieces of the older row: a
   crash in between leaves the older row whole and a note (table `g`) of the pieces to sweep.
-* A large collection is a *sequence* of parts, which a later checkpoint can extend (docs/adr/0095). They are stored as
+* A large collection is a *sequence* of parts, which a later checkpoint can extend (docs/adr/0003). They are stored as
   pieces too, under the sequence's number in place of an index, and the row says how many count. To readers and writers
   each part is a `Row` of its own, so that no snapshot or backup handles the whole collection at once.
 * With cold values a row may have a *summary* of its value, which is all that a start reads. A value that would be in

@@ -1,1 +1,1 @@
-"""Data of earlier releases: `format2` reads it, and `migration` converts a data directory (docs/adr/0097)."""
+"""Data of earlier releases: `format2` reads it, and `migration` converts a data directory (docs/adr/0058)."""

@@ -1,4 +1,4 @@
-"""Continuous backup and point-in-time restore (docs/backup.md, docs/adr/0119 and 0120).
+"""Continuous backup and point-in-time restore (docs/backup.md, docs/adr/0119).
 
 * the archive: `stores` and `s3` keep named objects, `sealing` compresses, checks and encrypts them, and `format` says
   which there are; `archive` reads and writes them

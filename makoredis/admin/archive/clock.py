@@ -2,7 +2,7 @@
 
 Timestamps follow the wall clock forward, but never back. So a clock that is set forward leaves a *jump*: timestamps
 that stand for no moment. One that is set back begins a *lead*: timestamps only count on until the clock has caught up,
-and the archiver's readings say which belongs to which moment (docs/adr/0180).
+and the archiver's readings say which belongs to which moment (docs/adr/0119).
 """
 
 from bisect import bisect_left

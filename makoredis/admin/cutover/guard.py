@@ -1,4 +1,4 @@
-"""A second process that ends a cut-over if the tool is killed in the middle of it (docs/adr/0289)."""
+"""A second process that ends a cut-over if the tool is killed in the middle of it (docs/adr/0220)."""
 
 import os
 import sys

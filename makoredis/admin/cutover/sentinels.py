@@ -1,4 +1,4 @@
-"""The Sentinels of a Redis that is taken over: they name its master, and in the end the target (docs/adr/0289).
+"""The Sentinels of a Redis that is taken over: they name its master, and in the end the target (docs/adr/0220).
 
 Sentinels adopt any configuration with a higher epoch that reaches them in a hello message, and announce it to their
 clients as `+switch-master`. So the cut-over looks like a failover to an application.

@@ -1,4 +1,4 @@
-"""Stops the old deployment's writes and failovers, and sends its clients to the target (docs/adr/0289).
+"""Stops the old deployment's writes and failovers, and sends its clients to the target (docs/adr/0220).
 
     hold the Sentinels ─▶ pause ─▶ (last writes) ─▶ demote ─▶ (the mark is cleared) ─▶ switch ─▶ disconnect clients
 

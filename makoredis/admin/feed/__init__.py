@@ -1,4 +1,4 @@
-"""The change feed over all shards, and Redis as a replica (docs/change-feed.md, docs/adr/0128 and 0129).
+"""The change feed over all shards, and Redis as a replica (docs/change-feed.md, docs/adr/0128).
 
 * `feed` follows the logs with the archiver's `follower`, and has the snapshot
 * `timeline` puts their transactions in order, and knows the `position` behind each

@@ -319,7 +319,7 @@ class Feed:
         return self._present(monotonic())
 
     def _present(self, began: float) -> int:
-        """Has the leaders log their clocks until one round's are committed (docs/adr/0225).
+        """Has the leaders log their clocks until one round's are committed (docs/adr/0119).
 
         Every round bounds what was executed before the first, so a leader that is deposed meanwhile is not waited for.
         """

@@ -2,7 +2,7 @@
 
 A replication stream and an append-only file assume that their reader never expires a key or hash field by itself: the
 master sends DEL or HDEL. A reader that lags would otherwise drop a key whose deadline a later write renews. So every
-deadline is moved ahead by `SHIFT_MS` on its way to the server, and moved back at the end (docs/adr/0074).
+deadline is moved ahead by `SHIFT_MS` on its way to the server, and moved back at the end (docs/adr/0220).
 
 Invariants:
 * only deadlines between `SHIFT_MS` and `SHIFT_MS + HELD_BEFORE_MS` are held ones;

@@ -52,7 +52,7 @@ def carry_out(work: Callable[[], str], place: str) -> int:
 
 
 def compare_kinds(source: Address, target: Address) -> None:
-    """Warns if a copy's target answers CLUSTER INFO otherwise than its source (docs/adr/0256)."""
+    """Warns if a copy's target answers CLUSTER INFO otherwise than its source (docs/adr/0115)."""
     with suppress(Refused):
         if (is_cluster := _is_cluster(source)) is not None:
             compare_kind(source.place, target, is_cluster=is_cluster)

@@ -1,4 +1,4 @@
-"""Reads backups, and writes keys into a running cluster for `restore`, `import` and `follow` (docs/adr/0126).
+"""Reads backups, and writes keys into a running cluster for `restore`, `import` and `follow` (docs/adr/0022).
 
 A load reads its keys twice. The first pass proves that the target will take them, and only the second changes it.
 

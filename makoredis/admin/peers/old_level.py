@@ -1,4 +1,4 @@
-"""Raises a member's directory from an old feature level to `LEVEL_MIN`, before the node opens it (docs/adr/0270).
+"""Raises a member's directory from an old feature level to `LEVEL_MIN`, before the node opens it (docs/adr/0058).
 
 A running node sends and writes the forms of `LEVEL_MIN`, and an earlier release stops when it hears of that level. So
 this process only exchanges hellos, and leaves its data as it is, until one of two things holds:

@@ -1,4 +1,4 @@
-"""A cluster that follows another one (docs/standby.md, docs/adr/0140 and 0158).
+"""A cluster that follows another one (docs/standby.md, docs/adr/0140).
 
 * `connection` reaches the standby through any of its nodes, and sets its mark
 * `writer` applies the feed's changes, each exactly once, together with their position

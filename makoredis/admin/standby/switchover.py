@@ -1,4 +1,4 @@
-"""`makoctl switchover`: a standby and its source exchange their roles (docs/adr/0158).
+"""`makoctl switchover`: a standby and its source exchange their roles (docs/adr/0140).
 
 1. The standby catches up while the source still takes writes. That proves that both sides work.
 2. The source gets a mark. When that is answered, its leaders refuse writes.

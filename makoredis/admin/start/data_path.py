@@ -1,6 +1,6 @@
 """Which directory a node starts on, when its data may be elsewhere than `dir` says: it never starts empty beside it.
 
-Servers whose redis.conf files share `dir` get a directory each (docs/adr/0255). A directory records its server's file
+Servers whose redis.conf files share `dir` get a directory each (docs/adr/0075). A directory records its server's file
 names and address, and a start belongs to it if either is the same. So a server keeps its data when its dump is renamed,
 or when it moves to another port. If both change, it cannot be told from a new server, and the start is refused.
 """

@@ -1,7 +1,7 @@
 """`makoredis --join HOST:PORT`: a node with an empty directory gets an id and the settings from a member.
 
 Nothing is written, here or in the cluster, before the member has accepted the request and this node's ports are known
-to be free. A node that dies after it was added joins again under another id, and replaces the first (docs/adr/0103).
+to be free. A node that dies after it was added joins again under another id, and replaces the first (docs/adr/0110).
 
 With several addresses the node waits until one of them is a member. The node at the first address founds the cluster
 instead, but only when every other address answers that it has no data and is waiting too.

@@ -53,7 +53,7 @@ class UnknownLogin(Exception):
 
 
 class Handshake:
-    """Answers one client's handshake, and repeats it once the client has a session (docs/adr/0212).
+    """Answers one client's handshake, and repeats it once the client has a session (docs/adr/0079).
 
     These replies are predictions, and grant nothing. A connection is closed if the server then answers otherwise.
     """

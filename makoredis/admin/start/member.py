@@ -1,4 +1,4 @@
-"""`member.json`: what a node knows of its cluster when no configuration file describes that (docs/adr/0103).
+"""`member.json`: what a node knows of its cluster when no configuration file describes that (docs/adr/0110).
 
 A node writes it when it joins, and a standalone node when the first other one joins it. The members and their addresses
 are in the log. Only this module writes the file. It is readable only by its owner, because it may hold secrets.

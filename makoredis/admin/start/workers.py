@@ -1,4 +1,4 @@
-"""`makoredis --workers N`: a supervisor that runs N nodes on one machine (docs/adr/0103).
+"""`makoredis --workers N`: a supervisor that runs N nodes on one machine (docs/adr/0110).
 
 The first worker is the node that the command line describes. The others join its cluster, keep their data in its
 directory under `worker-K`, and have its machine label. All of them listen on the client port; their other ports are

@@ -1,4 +1,4 @@
-"""Copies a large collection that is in memory to another shard, in steps and while it changes (docs/adr/0161).
+"""Copies a large collection that is in memory to another shard, in steps and while it changes (docs/adr/0050).
 
 The copy has the two parts of a checkpoint's: the collection as it was at one moment, then the effects on it since then.
 The target applies both to its staged value (`makoredis.data.staging`). If the journal of those effects is dropped,

@@ -1,4 +1,4 @@
-"""Stores how far the logs are committed and decided, so that a start can apply them through a window (docs/adr/0232).
+"""Stores how far the logs are committed and decided, so that a start can apply them through a window (docs/adr/0163).
 
 A transaction over several shards is decided by the logs of all of them, and a node may lack some. Without these marks
 its start would hold such transactions in memory, with all that depends on them, until it hears from its peers.

@@ -1,4 +1,4 @@
-"""Which nodes reach each other, and moving leaders away from a cut link or a slow node (docs/adr/0085, 0185).
+"""Which nodes reach each other, and moving leaders away from a cut link or a slow node (docs/adr/0085).
 
 Raft keeps a leader that reaches a majority, but the clients of a node that does not reach that leader cannot be served.
 Requests, votes and watermarks all travel to or from leaders. So with one link cut, every node serves every key again

@@ -1,4 +1,4 @@
-"""What `MAKO JOIN` exchanges, and the configuration that adds the new node (docs/adr/0103).
+"""What `MAKO JOIN` exchanges, and the configuration that adds the new node (docs/adr/0110).
 
 * An id is never given out twice, so no directory can come back under an id that another one uses.
 * A node that joins at a member's peer address replaces that member. Having a new id, it inherits no vote.

@@ -1,4 +1,4 @@
-"""Decides whether this node is much slower than its peers (docs/adr/0185). Pure.
+"""Decides whether this node is much slower than its peers (docs/adr/0085). Pure.
 
 A node's *delay* is how long its disk takes for a write, or how late its event loop is for a tick. The node *lags* while
 its own work does not explain that delay, and most of its peers have a much shorter one. A score counts the time of

@@ -1,4 +1,4 @@
-"""Messages by which a node follows a group whose data it does not hold (docs/adr/0107).
+"""Messages by which a node follows a group whose data it does not hold (docs/adr/0072).
 
 They belong to `messages.PeerMessage`, and the same rule holds: append fields, never reuse a tag.
 """

@@ -1,4 +1,4 @@
-"""What one group's leader holds back for one follower (docs/adr/0042).
+"""What one group's leader holds back for one follower (docs/adr/0041).
 
 The messages are joined while they wait. So the follower decodes and acknowledges one request for many entries, and a
 commit notice that a later entry overtakes is never sent.

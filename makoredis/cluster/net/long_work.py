@@ -1,7 +1,7 @@
 """Tracks which peers are busy with one long command, or exchange one long message with this node.
 
 Each command and each message is timed by itself. Many short ones in a row are ordinary load, and must not look like
-one long one, or a stuck request on a busy cluster would never reach its deadline (docs/adr/0207).
+one long one, or a stuck request on a busy cluster would never reach its deadline (docs/adr/0006).
 """
 
 from collections.abc import Hashable

@@ -1,4 +1,4 @@
-"""How much memory a node spends on history: everything that records writes and is not the data (docs/adr/0077)."""
+"""How much memory a node spends on history: everything that records writes and is not the data (docs/adr/0150)."""
 
 from collections.abc import Collection, Iterable
 from itertools import islice

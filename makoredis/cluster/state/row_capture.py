@@ -1,4 +1,4 @@
-"""From a shard's keys to the rows of a checkpoint, in steps of bounded time (docs/adr/0095)."""
+"""From a shard's keys to the rows of a checkpoint, in steps of bounded time (docs/adr/0003)."""
 
 from collections.abc import Callable, Iterable, Iterator
 

@@ -6,7 +6,7 @@ A batch counts only if all that it showed has become final. Otherwise, or if a r
 
 A replica may have keys that the leader lacks. So each one lists its names, and those are compared too.
 
-Outside the metadata group, a batch first has one digest for each run of small keys (docs/adr/0172). Only the
+Outside the metadata group, a batch first has one digest for each run of small keys (docs/adr/0143). Only the
 other keys, and those of a run that differs, are listed and compared by name.
 """
 

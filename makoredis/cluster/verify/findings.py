@@ -1,4 +1,4 @@
-"""What holds for each key of a shard after a comparison, given what held before (docs/adr/0171).
+"""What holds for each key of a shard after a comparison, given what held before (docs/adr/0143).
 
 A comparison replaces the finding of every key that it covers. An earlier finding stays only as far as the replicas
 that took part cannot contradict it.

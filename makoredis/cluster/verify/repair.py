@@ -1,4 +1,4 @@
-"""Repairs a few keys through the log, and keeps the values that lose (docs/adr/0171).
+"""Repairs a few keys through the log, and keeps the values that lose (docs/adr/0143).
 
 A leader whose own copy is right logs that copy as it is at that moment. For the replicas that agree with it, the
 write changes nothing, so it needs no condition and is safe beside any other write. A leader whose copy is wrong hands

@@ -1,4 +1,4 @@
-"""What each node makes of the leaders' findings, and of the keys that its own replicas have marked (docs/adr/0171).
+"""What each node makes of the leaders' findings, and of the keys that its own replicas have marked (docs/adr/0143).
 
 Nothing here has to be cleared. While a node knows of a finding or has a mark, it asks the shard's leader to compare
 those keys again, and the response replaces all that it knew of the shard.

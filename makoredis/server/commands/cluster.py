@@ -88,7 +88,7 @@ def _need_followers(server: "Server") -> None:
 def _view(server: "Server", session: Client) -> tuple[dict[ShardId, NodeId], list[Listed]]:
     """Returns each shard's master, and the nodes for clients like this one: by id, and then the masters' replica ports.
 
-    If a client's sum over the leaders would be wrong, one of them is the master of all shards (docs/adr/0280).
+    If a client's sum over the leaders would be wrong, one of them is the master of all shards (docs/adr/0115).
     A log witness is listed only by itself, because clients would subscribe there.
     """
     here, masters, has_tls = server.node, shown_masters(server.node), session.has_tls

@@ -51,7 +51,7 @@ def reset(server: "Server", session: Session) -> Reply:
 
 @session_command("MAKO|RESTORE", "Exempts this connection from redirects, request limits and optionally maxmemory.")
 def mako_restore(server: "Server", session: Session, *options: bytes) -> Reply:
-    """For the tools that load data (docs/adr/0126). The user's rights still apply to every command."""
+    """For the tools that load data (docs/adr/0022). The user's rights still apply to every command."""
     if options and (len(options) > 1 or options[0].upper() != b"OVERCOMMIT"):
         return mark_load(server, session, *options)
     session.begin_restore(may_overcommit=len(options) > 0)

@@ -1,4 +1,4 @@
-"""MAKO JOIN and MAKO RECOVER: a member's side of `makoredis --join` and `makoctl recover` (docs/adr/0103, 0111).
+"""MAKO JOIN and MAKO RECOVER: a member's side of `makoredis --join` and `makoctl recover` (docs/adr/0110, 0111).
 
     MAKO JOIN OFFER <request> <proof>    checks the new node, and returns the settings for it; changes nothing
     MAKO JOIN ROSTER                     the members and the next id, from the metadata leader

@@ -18,7 +18,7 @@ Conflicts are not settled here: all shards take transactions in one order, so a 
 * A group that fails because of a shard is formed again, so a fault makes its requests no dearer. Requests that need a
   stalled shard wait in the queue, and the first of them probes it.
 * Of the requests whose group met a long-held lock or failed because of its keys, one per key runs alone. The rest of
-  its line returns to the rounds when it has ended (docs/adr/0084).
+  its line returns to the rounds when it has ended (docs/adr/0122).
 * Requests that cannot share a transaction, such as those with tracking, run a few per key at a time, oldest first.
 """
 

@@ -1,4 +1,4 @@
-"""Large values do not travel to the coordinator of a transaction: it borrows those of its own replicas (docs/adr/0063).
+"""Large values do not travel to the coordinator of a transaction: it borrows those of its own replicas (docs/adr/0141).
 
 The coordinator says up to which timestamp its replica of a shard goes. The leader answers with the effects on the key
 since then (`makoredis.txn.shard.history`). The coordinator applies those that it still lacks to the replica's very

@@ -1,4 +1,4 @@
-"""Lock escalation: a request with too many unnamed keys, or new ones in every run, locks all shards (docs/adr/0088).
+"""Lock escalation: a request with too many unnamed keys, or new ones in every run, locks all shards (docs/adr/0141).
 
 A locked shard does not change, so the request can read any key without another run. The values come from this node's
 replicas. Each leader sends only the keys that were written after the replica's timestamp; a leader that cannot list

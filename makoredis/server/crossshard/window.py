@@ -1,4 +1,4 @@
-"""The one queue in which a node's transactions over several shards wait to begin (docs/adr/0240).
+"""The one queue in which a node's transactions over several shards wait to begin (docs/adr/0122).
 
 * At most `IN_FLIGHT_MAX` transactions are in flight. The others wait in order of arrival, and no timer concerns them.
 * A transaction that needs a *stalled* shard, one that is silent or late, does not count. Nor does one that has seen

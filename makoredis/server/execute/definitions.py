@@ -1,4 +1,4 @@
-"""A transaction on keys runs on a copy of the function libraries and index definitions (docs/adr/0069).
+"""A transaction on keys runs on a copy of the function libraries and index definitions (docs/adr/0278).
 
 Its changes of the copy are submitted to the metadata group once the keys are committed.
 """

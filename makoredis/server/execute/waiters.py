@@ -11,7 +11,7 @@ Waiters are woken together, one for each element. All but the first are *behind*
 (`crossshard.home_last`), and share a transaction in the order of the queue. A parked waiter between them joins them.
 
 A parked request that takes something is run only within its timeout, and while its node's lease is fresh. Otherwise its
-client may be gone, so the waiter becomes a registered one, and keeps its place (docs/adr/0215). So does any
+client may be gone, so the waiter becomes a registered one, and keeps its place (docs/adr/0086). So does any
 parked request below the leader's authority floor, because its node has to check it again.
 
 Waiters stand in one queue per key and kind of command, in order of arrival. Serving stops at the first that finds

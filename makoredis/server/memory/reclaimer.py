@@ -1,4 +1,4 @@
-"""Keeps history within its budget, and returns the memory and disk space of what was deleted (docs/adr/0077).
+"""Keeps history within its budget, and returns the memory and disk space of what was deleted (docs/adr/0150).
 
 The node compares its resident size and the size of its files with the data that it holds. When either excess has grown
 by enough since it was lowest, a *reclaim* runs in the background: a checkpoint, the deletion of what that replaces, a

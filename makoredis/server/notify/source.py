@@ -1,4 +1,4 @@
-"""The leader's side of the change feed: serves other nodes from the committed entries of its log (docs/adr/0107).
+"""The leader's side of the change feed: serves other nodes from the committed entries of its log (docs/adr/0072).
 
 The position is the subscriber's, so any later leader can go on from it. This node only parks requests until there is
 something to send, and keeps its log in memory for the nodes that are reading it.

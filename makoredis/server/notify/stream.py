@@ -1,4 +1,4 @@
-"""The final changes of all shards as one stream, in the order of their timestamps (docs/adr/0107).
+"""The final changes of all shards as one stream, in the order of their timestamps (docs/adr/0072).
 
 Each shard's changes come from one of two places. A replica that this node holds reports each committed entry. For any
 other shard a *cursor* polls the leader for the committed entries behind a log index. Indexes are the same on all

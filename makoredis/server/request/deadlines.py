@@ -1,4 +1,4 @@
-"""Ends every request at its one deadline, whatever it waits for (docs/adr/0207).
+"""Ends every request at its one deadline, whatever it waits for (docs/adr/0006).
 
 The deadline is `request-timeout-ms` after `WaitEntry.since`. Nothing here asks why a request is stuck. Only progress
 moves the deadline:

@@ -114,7 +114,7 @@ class Dispatcher:
                 return
 
     def redirects_stray_write(self, session: Session, argv: list[bytes]) -> bool:
-        """Answers MOVED if a READONLY session's lone command shows that it has lost its master (docs/adr/0280)."""
+        """Answers MOVED if a READONLY session's lone command shows that it has lost its master (docs/adr/0115)."""
         transport = self.node.transport
         if transport is None or self.node.now() - transport.lost_at > _STRAY_SECONDS or session.was_redirected:
             return False

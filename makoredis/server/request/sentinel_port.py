@@ -1,4 +1,4 @@
-"""The Sentinel port: a Redis Sentinel and nothing else, with a login of its own (docs/adr/0288).
+"""The Sentinel port: a Redis Sentinel and nothing else, with a login of its own (docs/adr/0115).
 
 Invariants:
 * every command of such a session comes here, and only those of `_SHARED` and `SENTINEL` go on to a handler;

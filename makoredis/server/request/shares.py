@@ -1,4 +1,4 @@
-"""Which keys DBSIZE, KEYS, RANDOMKEY and SCAN cover on this node (docs/adr/0087).
+"""Which keys DBSIZE, KEYS, RANDOMKEY and SCAN cover on this node (docs/adr/0115).
 
 A plain client asks one node and means all keys. A cluster client asks every master and adds up the replies, so each
 node answers for its *share*: the shards that it is shown to lead.

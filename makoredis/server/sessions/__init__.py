@@ -1,4 +1,4 @@
-"""The state of clients, which every stage reads. A field is assigned only by its own module (docs/adr/0245).
+"""The state of clients, which every stage reads. A field is assigned only by its own module (docs/adr/0108).
 
 A `session` is a `client`, which commands see, with a `connection`, a `client_request` and a `wait`.
 `clients` is the table of all sessions, and closes them.

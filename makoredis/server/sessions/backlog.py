@@ -1,4 +1,4 @@
-"""The backlog owns what a client has sent and the dispatcher has not taken yet (docs/adr/0210).
+"""The backlog owns what a client has sent and the dispatcher has not taken yet (docs/adr/0005).
 
     socket ─▶ chunks of bytes ─▶ parsed commands ─▶ a portion ─▶ dispatcher
                                                        ▲             │

@@ -1,4 +1,4 @@
-"""The caller of a request: on whose behalf its commands run (docs/adr/0205).
+"""The caller of a request: on whose behalf its commands run (docs/adr/0108).
 
 Every request has one, in each attempt and on each node, and execution takes it as an argument. A caller is never
 changed. A login gives the connection a new one, so a request that is still under way keeps its own.

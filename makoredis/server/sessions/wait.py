@@ -1,4 +1,4 @@
-"""The one table of everything that clients wait for, from `accept` on (docs/adr/0245)."""
+"""The one table of everything that clients wait for, from `accept` on (docs/adr/0108)."""
 
 from collections.abc import Callable
 from enum import Enum, IntEnum, auto

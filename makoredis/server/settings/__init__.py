@@ -1,4 +1,4 @@
-"""Users, and the parameters that all nodes share (docs/adr/0104).
+"""Users, and the parameters that all nodes share (docs/adr/0278).
 
 `model` is the replicated value and its edits. `local` combines it with this node's files and keeps it on disk,
 `replication` exchanges it with the metadata leader, and `admission` holds the commands that need it to be current.

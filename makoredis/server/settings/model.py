@@ -33,7 +33,7 @@ PAUSE = b"pause"
 NO_PAUSE = [b"0", b"0"]
 """This value ends a pause. Any other one can only extend it."""
 CREATED = b"created "
-"""With a user's key behind it, this key of `Settings.saved` identifies the edit that created the user (docs/adr/0211).
+"""With a user's key behind it, this key of `Settings.saved` identifies the edit that created the user (docs/adr/0278).
 All releases pass such a key on unchanged, so it needs no feature level."""
 
 Value = list[bytes] | None

@@ -1,4 +1,4 @@
-"""The leases on what this node holds for the clients of other nodes (docs/adr/0215).
+"""The leases on what this node holds for the clients of other nodes (docs/adr/0086).
 
 Any message from a peer renews its leases. An open connection does not, because the peer may hang or have lost power.
 """

@@ -1,7 +1,7 @@
 """A cluster records each unfinished restore, import and takeover from Redis in one shared setting (docs/adr/0286).
 
 While it has such a record, its data may be incomplete, and health says so. During a takeover, deadlines may be *held*:
-moved ahead by `SHIFT_MS`, so that only the Redis decides what expires (docs/adr/0074).
+moved ahead by `SHIFT_MS`, so that only the Redis decides what expires (docs/adr/0220).
 """
 
 from collections.abc import Callable

@@ -17,7 +17,7 @@ from makoredis.server.sessions.client import Client
 
 
 def shown_mode(node: Node, config: Config) -> str:
-    """Returns what `shows-cluster` amounts to: `yes`, `no` or `except-info` (docs/adr/0256)."""
+    """Returns what `shows-cluster` amounts to: `yes`, `no` or `except-info` (docs/adr/0115)."""
     mode = config.table["shows-cluster"]
     if not node.is_replicated or (mode != "yes" and not node.settings.shows_cluster):
         return "no"
@@ -87,7 +87,7 @@ def shown_masters(node: Node) -> dict[ShardId, NodeId]:
 
 
 def sole_master(node: Node, *, has_tls: bool) -> NodeId | None:
-    """Returns the node that clients see as the master of all shards, or None if they see each leader (docs/adr/0280).
+    """Returns the node that clients see as the master of all shards, or None if they see each leader (docs/adr/0115).
 
     At its ordinary port a node reports all keys, so a sum over several such masters would be wrong.
     """

@@ -16,7 +16,7 @@ MEMBER_TICK_SECONDS = 0.05
 IDLE_TICK_SECONDS = 1.0
 """The same while the groups of this node are quiesced and nothing waits here."""
 QUIET_SHARE = 0.85
-"""A quiet node ticks at its first beat after this share of that time (docs/adr/0266)."""
+"""A quiet node ticks at its first beat after this share of that time (docs/adr/0051)."""
 SLOW_BEAT_ELECTION_TICKS = 10
 """With an election timeout of at least this many ticks, a quiet node beats at every second one."""
 

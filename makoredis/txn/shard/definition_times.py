@@ -1,4 +1,4 @@
-"""When function libraries and index definitions were changed (docs/adr/0206).
+"""When function libraries and index definitions were changed (docs/adr/0278).
 
 A transaction on keys changes definitions in a second commit. That commit compares these times with the version that the
 transaction saw. Contents would not do, because an index may be dropped and created again as it was.

@@ -1,7 +1,7 @@
 """The latest changes of some keys, on their shard's leader.
 
 Every node has a replica of every shard, a little behind its leader. So whoever needs a large value for a transaction
-has nearly all of it, and is sent only the effects that lead from there to the present (docs/adr/0063).
+has nearly all of it, and is sent only the effects that lead from there to the present (docs/adr/0141).
 
 Invariant: a key's `changes` are all effects on it with a timestamp above its `floor`, in the order of execution.
 Anything may be forgotten at any time, at the price of a whole value that is sent.

@@ -1,4 +1,4 @@
-"""The effects on large collections since their rows were written: all that a checkpoint has to add (docs/adr/0095).
+"""The effects on large collections since their rows were written: all that a checkpoint has to add (docs/adr/0003).
 
 A journal may be dropped at any time. The next checkpoint then writes the whole collection, and starts a new journal.
 """

@@ -1,4 +1,4 @@
-"""Keeps a snapshot that is being received, in a series of files (docs/adr/0251).
+"""Keeps a snapshot that is being received, in a series of files (docs/adr/0250).
 
 The installation deletes each file when it has read it, so the snapshot and the new state together take the space of
 one. No start reads these files. A thread syncs them only because gigabytes of dirty pages would stall the node's log.

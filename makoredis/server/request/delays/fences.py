@@ -1,4 +1,4 @@
-"""Keeps a write that was given up from taking effect behind the later commands of its connection (docs/adr/0206).
+"""Keeps a write that was given up from taking effect behind the later commands of its connection (docs/adr/0006).
 
 Such a write may still be in the network, or wait at its leader. A *fence* is an empty request of the same session with
 the next sequence number. Once the shard's leader has answered it, the write is either in the shard's order or never

@@ -1,6 +1,6 @@
 """Holds the commands that use functions or indexes until a restarted node has caught up with the metadata group.
 
-They read this node's own replica of that group (docs/adr/0069), which starts at its checkpoint. Without the wait, a
+They read this node's own replica of that group (docs/adr/0278), which starts at its checkpoint. Without the wait, a
 client would be told that a function or an index does not exist, although the keys are already served.
 """
 
