@@ -288,7 +288,7 @@ def test_what_is_wrong_with_a_condition(access: Access, request_line: str, error
 
 def test_setting_many_keys_with_one_deadline(access: Access) -> None:
     assert strings.msetex(access, b"2", b"a", b"1", b"b", b"2", b"EX", b"10") == 1
-    assert _events(access) == [(b"set", b"a"), (b"expire", b"a"), (b"set", b"b"), (b"expire", b"b")]
+    assert _events(access) == [(b"expire", b"a"), (b"set", b"a"), (b"expire", b"b"), (b"set", b"b")]
     assert strings.msetex(access, b"2", b"a", b"3", b"c", b"3", b"PX", b"5", b"NX") == 0
     assert strings.msetex(access, b"2", b"a", b"3", b"c", b"3", b"xx") == 0
     assert strings.msetex(access, b"2", b"a", b"4", b"b", b"4", b"XX", b"KEEPTTL") == 1
