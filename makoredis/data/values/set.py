@@ -131,7 +131,7 @@ class Set:
         members = checked_texts(packed)
         check_distinct(members)
         made, payload = Set(), total_length(members)
-        if fits(len(members), INDEXED_FROM - 1, payload):
+        if len(members) < INDEXED_FROM and fits(len(members), PACKED_MEMBERS_MAX, payload):
             made._packed, made._count, made.payload_bytes = packed, len(members), payload
         else:
             made._assign(members)
@@ -359,7 +359,7 @@ class Set:
                 table.members.append(member)
                 table.note_new(member)
             self._pack_if_small()
-        elif fits(count + len(members), INDEXED_FROM - 1, self.payload_bytes):
+        elif count + len(members) < INDEXED_FROM and fits(count + len(members), PACKED_MEMBERS_MAX, self.payload_bytes):
             for member in members:
                 self._packed = self._packed + entry_of(member)
             self._count = count + len(members)

@@ -2,6 +2,7 @@
 
 import math
 import struct
+from contextlib import ExitStack
 from random import Random
 
 import pytest
@@ -16,6 +17,7 @@ from makoredis.data.values.list_blocks import joined, length_of
 from makoredis.data.values.packed_index import INDEXED_FROM
 from makoredis.data.values.scan_dict import ScanDict, scan_keys
 from tests.recount import check_counts
+from tests.swarm.limits import set_limit
 from tests.unit.data.test_counts import COMMANDS
 
 EDGES = [sign * 2**bits + step for bits in (0, 7, 8, 15, 31, 55, 62, 63) for sign in (1, -1) for step in (-1, 0, 1)]
@@ -192,6 +194,34 @@ def test_the_form_follows_the_content_across_each_limit_and_through_undos(step, 
             forms.add(bool(access.database.get(b"key").packed))
         check_counts(access.space)
     assert forms == {False, True}
+
+
+@pytest.mark.parametrize("length_max", [2, 5, INDEXED_FROM + 3])
+@pytest.mark.parametrize(
+    ("limit", "command", "words"),
+    [
+        ("values.set.PACKED_MEMBERS_MAX", "SADD", []),
+        ("values.sorted_set.PACKED_MEMBERS_MAX", "ZADD", [b"1"]),
+        ("values.hash.PACKED_FIELDS_MAX", "HSET", [b"1"]),
+    ],
+)
+def test_growing_loading_and_undoing_obey_the_same_limit_of_length(limit, command, words, length_max):
+    """A workspace changes a borrowed value and undoes that, and the value's own database is not told."""
+    with ExitStack() as stack:
+        set_limit(stack, limit, length_max)
+        home, workspace = Access(Keyspace(1), Random(0)), Access(Keyspace(1), Random(0))
+        for length in range(1, length_max + 4):
+            name = b"m%d" % length
+            COMMANDS[command].handler(home, b"key", *([name, *words] if command == "HSET" else [*words, name]))
+            value = home.database.get(b"key")
+            home.database.tally.settle()
+            workspace.database.put(b"key", value)
+            COMMANDS[command].handler(workspace, b"key", *words, b"other")
+            workspace.rollback()
+            check_counts(home.space)
+            assert memory_bytes(value) == memory_bytes(decode_value(encode_value(value)))
+            if command == "SADD":
+                assert memory_bytes(value) == memory_bytes(Set.from_packed(packed.pack(value.members)))
 
 
 def test_an_undone_removal_keeps_the_order_of_a_full_packed_hash():
