@@ -333,6 +333,19 @@ def test_links_between_documents_lead_somewhere() -> None:
     assert not broken, "\n".join(broken)
 
 
+def test_the_source_cites_only_records_that_exist() -> None:
+    records = {int(path.name[:4]) for path in (ROOT / "docs/adr").glob("0*.md")}
+    cited = re.compile(r"(?:adr/|ADR )(\d+)(?:(?:,| and) (0\d{3}))?")
+    dead = [
+        f"{_name(path)}: {number}"
+        for path in [*_files(*EVERYTHING), ROOT / "setup.py", ROOT / "pyproject.toml"]
+        for numbers in cited.findall(path.read_text(encoding="utf-8"))
+        for number in numbers
+        if number and int(number) not in records
+    ]
+    assert not dead, "\n".join(dead)
+
+
 def test_what_the_architecture_names_is_there() -> None:
     text = (ROOT / "docs/architecture.md").read_text(encoding="utf-8")
     methods = {
