@@ -759,10 +759,7 @@ class Shards:
 
     def is_gathering(self) -> bool:
         """Whether an entry of a shard, or a round, waits for something that no event may end."""
-        for replica in self.roster.replicas:
-            if replica.is_gathering():
-                return True
-        return self.is_round_delayed
+        return any(replica.is_gathering() for replica in self.roster.replicas) or self.is_round_delayed
 
     def gather(self, now: Callable[[], float]) -> None:
         """Ends the wait of entries that have waited for long enough."""
