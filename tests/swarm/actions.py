@@ -14,7 +14,7 @@ from tests.swarm.tours import Tour
 
 ACTIONS = Events()
 NODES_MAX, SHARDS_MAX = 6, 5
-NOT_DRAWN = {"It reads and changes no data of a cluster.": "demo example"}
+NOT_DRAWN = {"It reads and changes no data of a cluster.": "demo example init"}
 
 
 def _ok(run, rng, *words):
