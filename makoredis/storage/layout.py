@@ -60,7 +60,7 @@ _CRC = struct.Struct(">I")
 _pack_numbered: Final = _NUMBERED_KEY.pack
 _crc32: Final = crc32
 long_crc32: Final[Any] = anycrc.Model("CRC32").calc
-"""The same as zlib's, and four times as fast for 10 KB."""
+"""The same as zlib's, and four times as fast for 10 KB. A call costs 2,500 instructions more."""
 
 
 def hard_state_key(shard: ShardId) -> bytes:
@@ -117,7 +117,7 @@ def prefix_end(prefix: bytes) -> bytes:
 
 def seal(key: bytes, body: bytes) -> bytes:
     """A row's value: checksum and body."""
-    checksum: int = long_crc32(body, _crc32(key))
+    checksum: int = _crc32(body, _crc32(key))
     return checksum.to_bytes(4, "big") + body
 
 

@@ -56,7 +56,7 @@ def encode_record(shard: ShardId, entry: Entry, previous_term: int) -> Op:
     """The row of one entry."""
     key, payload = log_key(shard, entry.index), entry.payload
     header: bytes = _pack_fields(entry.term, previous_term, entry.kind)
-    checksum: int = long_crc32(payload, _crc32(key + header))
+    checksum: int = _crc32(payload, _crc32(key + header))
     return key, b"".join([checksum.to_bytes(4, "big"), header, payload])
 
 
