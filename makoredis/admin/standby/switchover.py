@@ -20,7 +20,7 @@ from contextlib import ExitStack, closing, suppress
 from makoredis.admin.archive.moments import moment_text
 from makoredis.admin.common.cluster import RETRY_SECONDS, attempts
 from makoredis.admin.common.wire import Address, Failed, Outcome, Refused
-from makoredis.admin.feed.feed import Feed
+from makoredis.admin.feed.feed import Feed, Lost
 from makoredis.admin.standby import promotion
 from makoredis.admin.standby.catching_up import (
     apply_up_to,
@@ -256,7 +256,7 @@ class Switchover:
         if old.role.mark is None:
             raise Failed(f"{self._source} was promoted too, by another command")
         # With another token, `follow` has begun to write there.
-        has_late_write = old.mark.token == token and any(commands_up_to(feed, ts))
+        has_late_write = old.mark.token == token and self._has_late_write(feed, ts)
         feed.close()
         if consumer != consumer_of(old.mark.history):  # the standby was a standalone node when it got that name
             feed.retire()
@@ -266,6 +266,15 @@ class Switchover:
             old.set_mark(old.mark)
             with closing(Writer(old, self._options.patience_seconds)) as own:
                 own.give_up("it has executed a write that was in flight")
+
+    def _has_late_write(self, feed: Feed, ts: int) -> bool:
+        """Reads the rest of the source's log, which may be gone: a `follow` that sees the promotion ends the hold."""
+        try:
+            return any(commands_up_to(feed, ts))
+        except Lost:
+            if self._old.role.level < AUTHORITY:  # only then do leaders execute a write behind the mark
+                raise
+            return False
 
     def _finish_again(self) -> Outcome:
         """An earlier run has promoted the standby, and may have ended before it cleaned up."""

@@ -302,6 +302,23 @@ def test_following_back_at_once_is_no_late_write(tmp_path, pair):
     check_follows_back(tmp_path, b, a)
 
 
+def test_a_switch_succeeds_although_the_displaced_follow_has_ended_the_hold(tmp_path, pair):
+    a, b = pair
+    make_standby(tmp_path, a, b)
+    clean_up = Switchover._clean_up
+
+    def drop_the_log_first(run, feed, consumer):
+        feed.present_ts()  # this logs entries that the feed has not fetched
+        assert a.client().execute_command("MAKO", "ARCHIVE", "FORGET", consumer)
+        a.client().save()
+        clean_up(run, feed, consumer)
+
+    with patch.object(Switchover, "_clean_up", drop_the_log_first):
+        assert "after a pause" in switch(a, b)["text"]
+    assert not consumers(a)
+    check_follows_back(tmp_path, b, a)
+
+
 def test_ctrl_c_makes_no_second_master(tmp_path, pair):
     a, b = pair
     with following(tmp_path, a, b) as process:
