@@ -136,6 +136,7 @@ def _run(program: str, words: list[str], log_path: Path, environment: dict[str, 
         stream.reconfigure(write_through=True)
     faulthandler.enable()
     signal.signal(signal.SIGINT, signal.default_int_handler)
+    signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the tests may run under nohup
     if network:
         with open(f"/run/netns/{network}", "rb") as namespace:
             enter_network(namespace.fileno())
