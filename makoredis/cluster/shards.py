@@ -353,7 +353,7 @@ class Shards:
                 end_epoch_if_in_doubt(replica)
             self.leaders.tick(replica)
         self.leaders.forgive_pause(pause_us / 1e6)
-        self.coordinator.suspect(self.leaders.silent())
+        self.coordinator.suspect(self.leaders.unready())
         self.coordinator.tick(self.time_us, pause_us)
         self.coordinator.forget_authors(self.snapshot.ts - AUTHORS_KEEP_US)
         self.snapshot.absent = {shard for shard in self.replicas if not self._is_data_member(shard)}

@@ -181,6 +181,14 @@ class Leaders:
         """Shards whose leaders are not likely to answer."""
         return frozenset(shard for shard in self.groups if shard != METADATA and not self.answers(shard))
 
+    def unready(self) -> frozenset[ShardId]:
+        """Returns the silent shards, and those that this node leads but does not serve yet.
+
+        A leader on another node is silent until it serves, because only then does it announce its watermark.
+        """
+        led = [each for each in self.replicas.values() if each.is_leader and each.shard != METADATA]
+        return self.silent().union([each.shard for each in led if not each.is_settled()])
+
     def answers(self, shard: ShardId) -> bool:
         """Whether a group's leader is likely to answer."""
         leader, _ = self.of(shard)

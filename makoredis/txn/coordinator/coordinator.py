@@ -722,6 +722,7 @@ class Coordinator:
         if now_us >= plan.give_up_us:
             self._give_up(attempt)
         elif self.liveness.is_over(attempt, now_us):
+            self.liveness.note_timeout(attempt, now_us)
             if attempt.phase is not Phase.PAUSING:
                 self._abort(attempt)
             self._retry_or_decline(attempt)

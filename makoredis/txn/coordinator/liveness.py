@@ -79,6 +79,13 @@ class Liveness:
         """Returns whether an attempt's phase has timed out."""
         return now_us >= attempt.phase_ends_us and now_us >= self._last_heard_us(attempt, now_us) + attempt.phase_us
 
+    def note_timeout(self, attempt: Attempt, now_us: int) -> None:
+        """Marks the shards late that have sent nothing during a group's whole prepare, however large the group is."""
+        if attempt.phase is Phase.PREPARING and attempt.plan.is_tentative and not attempt.plan.conflict_count:
+            asked = attempt.asked_first.intersection(attempt.missing()) or frozenset(attempt.missing())
+            quiet = [shard for shard in asked if now_us >= self._heard_us.get(shard, 0) + attempt.phase_us]
+            self.late.update([shard for shard in quiet if shard not in attempt.withheld])
+
     def _last_heard_us(self, attempt: Attempt, now_us: int) -> int:
         """Returns when the quietest shard that an attempt waits for was last heard; 0 if that does not extend the wait.
 
