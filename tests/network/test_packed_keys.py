@@ -185,6 +185,9 @@ def test_a_full_follower_installs_a_snapshot_within_its_limit(tmp_path):
         with pytest.raises(redis.OutOfMemoryError):
             write(client, range(3000, 30_000))
         client.delete(*names(range(400)))
+        size, second = client.dbsize(), others[0].client()
+        wait_for(lambda: second.info("memory")["values_in_memory"] == size, "the other follower has deleted them")
+        wait_for(lambda: second.set("saved", 1), "it has told the leader that it has room")
         saved(client, *(each.client() for each in others))
         for each in others:  # neither has the entries in memory then
             each.stop()
