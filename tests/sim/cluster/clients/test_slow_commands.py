@@ -50,7 +50,7 @@ def test_a_command_of_the_leaders_own_client_is_logged_once(name):
 
 
 def test_the_console_shows_it_once_at_the_node_that_executed_it(monkeypatch):
-    monkeypatch.setattr(probe, "SLOW_COMMANDS_MAX", 100)
+    monkeypatch.setattr("makoredis.server.stats.slowlog.SLOWEST_MAX", 100)
     world, leader, follower = logging_everything(1)
     world.ask(follower.id, SORT)
     states = {each.id: SimpleNamespace(vitals=probe.vitals(each.server, None, 0.0)) for each in world.up()}
