@@ -23,6 +23,8 @@ def test_a_new_node_is_not_ready_before_every_shard_has_its_vote(factor):
     world = Placed(3, 6, factor)
     world.kill(world.node(3))
     world.wait(lambda: world.mako("REMOVE 3 NOWAIT") == "OK" and 3 not in world.configuration().members())
+    metadata = world.leader(0).group(0).core.state
+    world.until(lambda: metadata.log.commit_index >= metadata.membership.index)  # else the ADD is told to try again
     new = world.add_node(Labels(zone="c"))
     assert obstacle(new)
     world.send(1, world.add_command(new.id))
