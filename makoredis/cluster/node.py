@@ -328,7 +328,7 @@ class Node(Host):
     def note_local_command(self, *, is_running: bool) -> None:
         """Notes the start or end of a run that holds no lock on another node. Meanwhile, keepalives renew nothing."""
         if self.is_replicated:
-            self.keepalives.mark(is_running and self.levels.active >= RENEWALS)
+            self.keepalives.mark[0] = int(is_running and self.levels.active >= RENEWALS)
 
     def note_alive(self, peer: NodeId, *, is_working: bool) -> None:
         """Counts a peer as heard, because of a piece of a long message, or of a keepalive if it `is_working`."""

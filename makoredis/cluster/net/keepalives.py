@@ -62,8 +62,8 @@ class Keepalives:
         self._process: subprocess.Popen[bytes] | None = None
         self._control: socket.socket | None = None
         self._ticks_fd = -1
-        self._mark: mmap | bytearray = bytearray(1)
-        """The process reads this byte, once it runs."""
+        self.mark: mmap | bytearray = bytearray(1)
+        """This byte tells the process whether the loop is running a command that holds no lock on another node."""
         self._start_due = inf
 
     def enable(self) -> None:
@@ -79,10 +79,6 @@ class Keepalives:
         """Has the process close its copy of a connection. The peer sees the end only then."""
         if self._sockets.pop(peer, None) is not None:
             self._send(peer, [])
-
-    def mark(self, is_local: bool) -> None:
-        """Tells the process whether the loop is running a command that holds no lock on another node."""
-        self._mark[0] = is_local
 
     def tick(self) -> None:
         """Tells the process that the loop runs."""
@@ -102,7 +98,7 @@ class Keepalives:
         if self._control is not None:
             self._control.close()
         self._process = self._control = None
-        self._mark = bytearray(1)
+        self.mark = bytearray(1)
 
     def _start(self) -> None:
         if getattr(sys, "frozen", False) or not (_is_python(sys.executable) and os.path.isfile(watcher.__file__)):
@@ -113,7 +109,7 @@ class Keepalives:
         self._control, other_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._control.setblocking(False)
         with other_end, open("/proc/thread-self/stat", "rb") as stat, _memory_file() as mark:
-            self._mark, fds = mmap(mark.fileno(), 1), [stat.fileno(), mark.fileno()]
+            self.mark, fds = mmap(mark.fileno(), 1), [stat.fileno(), mark.fileno()]
             self._process = subprocess.Popen(
                 [sys.executable, "-I", "-S", watcher.__file__, *map(str, fds), str(self._period_seconds)],
                 bufsize=0,

@@ -18,7 +18,7 @@ class SimulatedKeepalives(Keepalives):
         watch, period_us = Watch(self.period_seconds), int(1e6 * self.period_seconds)
 
         def look():
-            keepalive = watch.look(False, self.period_seconds, bool(self._mark[0]))
+            keepalive = watch.look(False, self.period_seconds, bool(self.mark[0]))
             for sock in self._sockets.values() if keepalive else ():
                 if not sock.error and sock.other is not None:
                     sock.send(keepalive)

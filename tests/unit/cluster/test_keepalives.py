@@ -52,7 +52,7 @@ def work_until_readable(sock):
 @pytest.mark.parametrize("is_local", [True, False])
 def test_a_keepalive_says_whether_the_command_is_on_one_shard(watched, is_local):
     keepalives, _, there, _, lines = watched
-    keepalives.mark(is_local)
+    keepalives.mark[0] = is_local
     work_until_readable(there)
     assert take_keepalives(there).endswith(LOCAL) == is_local and not lines
 
