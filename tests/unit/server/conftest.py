@@ -37,6 +37,7 @@ def server_with_shards(tmp_path: Path) -> Iterator[Server]:
     server = Server(config, partial(open_node, tmp_path / "data", "sync", 16, config.data, lambda text: None, settings))
     server.reactor.epoll.register(server.node.disk_fd, select.EPOLLIN)
     assert server.node.shards is not None
-    start_up(server, lambda: all(map(server.node.shards.serving, server.node.shards.slots.shards)))
+    shards = server.node.shards
+    start_up(server, lambda: all(map(shards.serving, shards.slots.shards)) and not shards.coordinator.liveness.silent)
     yield server
     server.close()
