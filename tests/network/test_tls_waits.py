@@ -12,7 +12,7 @@ from tests.network.test_tls import tls_server
 
 
 def test_a_client_is_not_closed_while_it_waits_for_the_node(new_server, authority):
-    server, port = tls_server(new_server, authority, timeout=2, **{"tls-auth-clients": "no"})
+    server, port = tls_server(new_server, authority, timeout=6, **{"tls-auth-clients": "no"})
     context = ssl.create_default_context(cafile=str(authority.certificate))
     context.check_hostname = False
     sockets = [socket.create_connection(("127.0.0.1", port), 60) for _ in range(100)]
@@ -24,7 +24,7 @@ def test_a_client_is_not_closed_while_it_waits_for_the_node(new_server, authorit
             client.setblocking(False)
             with suppress(ssl.SSLWantReadError):
                 client.do_handshake()
-        time.sleep(2.5)
+        time.sleep(6.5)
     finally:
         os.kill(server.pid, signal.SIGCONT)
     for client in clients:
