@@ -60,7 +60,7 @@ _CRC = struct.Struct(">I")
 _pack_numbered: Final = _NUMBERED_KEY.pack
 _crc32: Final = crc32
 long_crc32: Final[Any] = anycrc.Model("CRC32").calc
-"""The same as zlib's, and four times as fast for 10 KB. A call costs 2,500 instructions more."""
+"""This CRC-32 equals zlib's. It is four times as fast for 10 KB, but a call costs 2,500 more instructions."""
 
 
 def hard_state_key(shard: ShardId) -> bytes:

@@ -135,7 +135,7 @@ class Voted(Wire):
     is_refused: bool = False
     """A vote of no: the shard takes no writes, or a command has run into a defect. `replies` may have the error."""
     changed: list[WatchedKey] = field(default_factory=list)
-    """Those of `RunPart.watches` that have changed. If there are any, this is a vote of no."""
+    """These keys of `RunPart.watches` have changed. If there are any, the vote is no."""
 
 
 class Difference(Wire):

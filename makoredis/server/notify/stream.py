@@ -90,7 +90,7 @@ class ChangeStream:
         self.unlogged: list[Unlogged] = []
         """These messages wait for the changes before them, by `after_ts`."""
         self.awaited_ts = 0
-        """Of the latest change that a client has to hear of. The others are no reason to hurry idle shards."""
+        """This is the timestamp of the latest change that a client awaits. Other changes hurry no idle shard."""
         self.gap: str | None = None
         """Why changes are missing; the owner resets it."""
 

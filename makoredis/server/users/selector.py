@@ -84,7 +84,7 @@ class Selector:
         self.first_arguments: dict[str, set[str]] = {}
         """By command that is not allowed as a whole, the first arguments with which it is, in lower case."""
         self.rules: list[str] = []
-        """Of commands and categories, since all or none were allowed."""
+        """These rules on commands and categories were applied after the last `+@all` or `-@all`."""
         self.allows_all_keys = False
         self.keys: dict[bytes, KeyPattern] = {}
         self.allows_all_channels = allows_all_channels
