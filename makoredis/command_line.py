@@ -335,7 +335,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.add_argument("file", nargs="?", metavar="FILE", help="the same as --config")
     parser.add_argument("--config", metavar="FILE", help="YAML configuration file, or a redis.conf")
-    parser.add_argument("--node", metavar="NAME", help="the node of the file to run (default: all of them)")
+    parser.add_argument("--node", metavar="NAME", help="name or id of the file's node to run (default: all)")
     parser.add_argument("--port", type=int, metavar="N", help="client port (default: 6380)")
     parser.add_argument("--bind", metavar="ADDRESS", help="address to listen on for clients (default: 127.0.0.1)")
     parser.add_argument("--http-port", type=int, metavar="N", help="port for metrics, health checks and the console")

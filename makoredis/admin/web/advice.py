@@ -19,6 +19,7 @@ class Cause(Enum):
     )
     NO_MAJORITY = (
         "Commands on the keys of these shards fail. Nothing is lost while the missing nodes have their disks.",
+        "Run `makoctl health` at other nodes, because a node that is cut off from them reports this too. "
         "Start or reconnect the missing nodes. Only if they are gone for good, run `makoctl recover --lost IDS`.",
     )
     NO_LEADER = (

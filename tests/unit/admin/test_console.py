@@ -117,6 +117,12 @@ def test_verdicts(case: str) -> None:
     assert (shown["verdict"], shown["reasons"]) == (verdict, reasons or overview(LAYOUT, states())["reasons"])
 
 
+def test_a_node_that_is_cut_off_asks_for_another_view_before_it_advises_a_recovery() -> None:
+    advice = overview(LAYOUT, states("1"))["advice"][0]
+    assert advice["cause"] == "no_majority"
+    assert "`makoctl health` at other nodes" in advice["next_step"].partition("makoctl recover")[0]
+
+
 def test_a_shard_with_fewer_voters_than_it_should_have_is_not_healthy() -> None:
     learning = states(replicas={5: {"role": "learner"}})
     for layout in (replace(LAYOUT, replication_factor=3), replace(LAYOUT, voters={2: [3, 4, 5]})):
