@@ -86,7 +86,7 @@ shows_cluster: true
 # Whether `http_port` also serves keys and membership changes, to the same users as the Redis port.
 http_api: false
 
-# A leader sends a heartbeat every heartbeat_ms. A follower starts an election after one to two times election_ms
+# A leader sends a heartbeat every heartbeat_ms. The first follower starts an election after election_ms
 # without one. election_ms must be at least 4 × heartbeat_ms and 2 × max_clock_offset_ms. A cross-shard transaction that
 # is not prepared within half of election_ms is retried, with more time if all leaders are reachable. For distant nodes,
 # set election_ms to about ten round trips.
