@@ -1,6 +1,7 @@
 """The command line of makobench."""
 
 import argparse
+import os
 import re
 import shlex
 from collections.abc import Callable
@@ -9,7 +10,7 @@ from functools import partial
 from math import inf, isfinite
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 import yaml
 
@@ -106,6 +107,28 @@ def _socket_urls(path: str) -> list[str]:
     return [f"unix://{quote(str(Path(path).absolute()))}"]
 
 
+def _profile_urls(text: str) -> list[str]:
+    """Returns a URL for each address in a profile of makoredis's tools. No error repeats a secret."""
+    path, prefix = Path(text), "MAKOREDIS_"
+    try:
+        lines = [line.partition("=") for line in path.read_text("utf-8-sig").split("\n")]
+    except (OSError, UnicodeError):
+        raise argparse.ArgumentTypeError(f"cannot read {path} as text") from None
+    values = {name.strip(): re.sub(r"""^(['"])(.*)\1$""", r"\2", value.strip()) for name, _, value in lines}
+    if not (addresses := values.get(f"{prefix}ADDRESSES")):
+        raise argparse.ArgumentTypeError(f"{path} has no {prefix}ADDRESSES")
+    names = {"CACERT": "ssl_ca_certs", "CERT": "ssl_certfile", "KEY": "ssl_keyfile"}
+    tls = {option: str(path.parent / file) for name, option in names.items() if (file := values.get(prefix + name))}
+    switch = values.get(f"{prefix}TLS", "").lower()
+    has_tls = switch not in ("no", "false", "off") if switch else bool(tls)
+    if "ssl_ca_certs" in tls:
+        tls["ssl_check_hostname"] = "no"  # as in the other tools
+    password = values.get(f"{prefix}PASSWORD") or os.environ.get(f"{prefix}PASSWORD", "")
+    login = ":".join(quote(word, safe="") for word in (values.get(f"{prefix}USER", ""), password))
+    scheme, query = ("rediss", urlencode(tls, quote_via=quote)) if has_tls else ("redis", "")
+    return [f"{scheme}://{login}@{address.strip()}?{query}" for address in addresses.split(",")]
+
+
 def _choice(key: str, values: tuple[str, ...], text: str) -> tuple[str, str]:
     if text not in values:
         raise argparse.ArgumentTypeError(f"'{text}' is not one of: {', '.join(values)}")
@@ -151,6 +174,8 @@ def _add_servers(parser: argparse.ArgumentParser) -> None:
     either = group.add_mutually_exclusive_group().add_argument
     either("--url", action="append", help="redis://, rediss:// or unix://; repeat it to spread clients over nodes")
     either("-s", "--socket", dest="url", type=_socket_urls, metavar="PATH", help="short for --url unix://PATH")
+    text = "short for --url with the addresses and the login of a profile, as `makoredis init` writes it"
+    either("--profile", dest="url", type=_profile_urls, metavar="FILE", help=text)
     either("--topology", type=Path, metavar="FILE", help="start the nodes of a makoredis configuration file")
     add("--redis", action="store_true", help="also start a redis-server, with the topology's durability or else `sync`")
     text = "also start a redis-server with two replicas that all sync, and send WAITAOF 1 1 behind each write"

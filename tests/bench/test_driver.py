@@ -1,7 +1,9 @@
 """How requests are sent, retried and timed."""
 
+import os
 import time
 from collections import Counter
+from dataclasses import replace
 from math import log
 
 import pytest
@@ -9,6 +11,7 @@ import pytest
 from makobench.database import Database
 from makobench.driver import Load, drive
 from makobench.histogram import BUCKETS_PER_E, percentile_ms
+from makobench.options import parser
 from makobench.request import PREFIX, command
 from makobench.run import Run
 from makobench.target import from_urls
@@ -63,6 +66,24 @@ def test_error_replies_fail_the_run_also_inside_exec(node, client):
         tally = workers.tally()
     assert not tally.acknowledged
     assert [error.split()[0] for error in tally.errors] == ["WRONGTYPE"]
+
+
+def test_a_profile_names_the_server_and_the_login(new_server, authority, tmp_path):
+    plain, port = free_ports(2)
+    parameters = {**authority.parameters(), "tls-port": port, "requirepass": "a@/:?#%41 b"}
+    new_server(parameters=parameters, port=plain, durability="memory").start()
+    files = dict(zip(("CACERT", "CERT", "KEY"), (authority.certificate, *authority.issue("client"))))
+    secure = "".join(f"MAKOREDIS_{name}={os.path.relpath(file, tmp_path)}\n" for name, file in files.items())
+    profile = tmp_path / "admin.profile"
+    for number, rest in ((port, secure), (plain, ""), (plain, f"{secure}MAKOREDIS_TLS=no\nMAKOREDIS_USER=default")):
+        addresses = f"MAKOREDIS_ADDRESSES=127.0.0.1:{number}, [::1]:1"
+        profile.write_text(f"{addresses}\nMAKOREDIS_PASSWORD='a@/:?#%41 b'\n{rest}")
+        target = from_urls(parser().parse_args(["run", "app", "--profile", str(profile)]).url, is_cluster=False)
+        assert target.addresses == (("127.0.0.1", number), ("::1", 1))
+        target = replace(target, addresses=target.addresses[:1])
+        assert list(Database(target).read("", [command("", "SET", "key", "value")])) == [b"OK"]
+        with target.client() as client:
+            assert client.ping()
 
 
 def test_large_requests_over_tls_with_a_password_and_a_database(new_server, authority):
