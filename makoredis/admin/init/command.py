@@ -128,6 +128,7 @@ def _create(options: argparse.Namespace, zones: dict[str, str]) -> str:
             *_bucket_steps(folder),
             "Install and start the cluster, and check it:",
             *_deploy_steps(folder, folder.plan.hosts()),
+            f"If `makoctl status` then lists no archive, see `journalctl -u makoredis-archive` on {archiver}.",
             f"Give {own / 'app.profile'} and ca.crt to the application.",
             f"Give {own / 'prometheus.yml'}, targets.json and alerts.yml to Prometheus.",
         ]

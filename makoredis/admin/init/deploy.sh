@@ -1,5 +1,6 @@
 #!/bin/sh
-# Copies each host's folder to that host by ssh, and runs its install.sh there. A user other than root needs sudo.
+# Copies each host's folder to that host by ssh, and runs its install.sh there. A user other than root needs sudo
+# without a password.
 #
 #   deploy.sh [USER@]HOST...
 set -eu

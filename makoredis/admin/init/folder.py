@@ -27,8 +27,12 @@ DEPLOY = "deploy.sh"
 HOSTS_MIN = 3
 CHECK_SECONDS = 5.0
 _PRIVATE = 0o600
-_ADDRESSES = re.compile(rb"^(MAKOREDIS_ADDRESSES=|OPTIONS=.*?--join )\S+", re.MULTILINE)
+_ADDRESSES = re.compile(rb"^(MAKOREDIS_ADDRESSES *=).*|^(OPTIONS=.*?--join )[^\s'\"]+", re.MULTILINE)
+_PROFILES = {"admin": "default"} | {user: user for user in contents.RIGHTS}
+"""This maps the name of each profile to its user."""
+_NODE_UNIT = "makoredis@.service"
 _ARCHIVE_UNIT = "makoredis-archive.service"
+"""`install.sh` installs a service only if the host's folder has its unit."""
 
 
 class Plan(msgspec.Struct):
@@ -50,7 +54,7 @@ def create(path: Path, plan: Plan) -> "Folder":
     """Writes a new folder, whole or not at all. Raises: Failed, OSError."""
     if os.path.lexists(path):
         raise Failed(f"{path} exists, and nothing is overwritten; name another folder, or use --add or --renew")
-    passwords = {name: secrets.token_hex(32) for name in ("default", *contents.RIGHTS)}
+    passwords = {name: secrets.token_hex(32) for name in _PROFILES.values()}
     own: dict[str, str | bytes] = {
         "cluster.json": _encoded(plan),
         "authority.pem": authority.new_authority().encoded(),
@@ -60,8 +64,8 @@ def create(path: Path, plan: Plan) -> "Folder":
         "prometheus.yml": contents.PROMETHEUS,
         "alerts.yml": _shipped("conf/deploy/alerts.yml"),
     }
-    for user, password in passwords.items():
-        own[f"{'admin' if user == 'default' else user}.profile"] = contents.profile(plan.zones, user, password)
+    for name, user in _PROFILES.items():
+        own[f"{name}.profile"] = contents.profile(plan.zones, user, passwords[user])
     path.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".makoredis-init-", dir=path.parent) as temporary:
         new = Path(temporary, "new")
@@ -97,13 +101,14 @@ class Folder:
         self.write_hosts([*zones])
 
     def remove(self, host: str) -> None:
-        """Takes a host off the lists. Its subfolder stays."""
+        """Takes a host off the lists. Its subfolder stays, but installs no node."""
         if host not in self.plan.zones:
             raise Failed(f"{host} is not one of the hosts: {', '.join(self.plan.zones)}")
         if len(self.plan.zones) <= HOSTS_MIN:
             raise Failed(f"a cluster needs {HOSTS_MIN} hosts; first add another one with --add")
         if host == self.plan.archiver:
             raise Failed(f"{host} runs the archiver; first move that with --archiver HOST")
+        (self.path / host / _NODE_UNIT).unlink(missing_ok=True)
         del self.plan.zones[host]
         self.write_hosts([])
 
@@ -115,7 +120,7 @@ class Folder:
         self.write_hosts([host])
 
     def renew(self) -> None:
-        self.write_hosts(self.plan.hosts())
+        self._issue(self.plan.hosts())
 
     def replace_authority(self) -> None:
         """Issues all certificates from a new authority, and trusts both. A repetition keeps the new one."""
@@ -140,19 +145,23 @@ class Folder:
 
     def write_hosts(self, hosts: list[str]) -> None:
         """Gives these hosts new certificates and their missing files, and updates the lists of hosts."""
-        plan, trusted = self.plan, self.authority.trusted()
+        plan, places = self.plan, contents.places(self.plan.zones).encode()
+        self._issue(hosts)
+        replace_file(self._own / "targets.json", contents.targets(plan.zones).encode(), 0o644)
+        lists = [self.path / host / name for host in plan.hosts() for name in ("makoredis.env", "archive.env")]
+        for file in filter(Path.exists, (*lists, *(self._own / f"{name}.profile" for name in _PROFILES))):
+            text = _ADDRESSES.sub(lambda match: (match[1] or match[2]) + places, file.read_bytes())
+            replace_file(file, text, _PRIVATE)
+        replace_file(self._own / "cluster.json", _encoded(plan), _PRIVATE)
+
+    def _issue(self, hosts: list[str]) -> None:
+        trusted = self.authority.trusted()
         for host in hosts:
             _add_files(self.path / host, self._files_of(host))
             replace_file(self.path / host / "ca.crt", trusted, 0o644)
-            if host in plan.zones:
+            if host in self.plan.zones:
                 replace_file(self.path / host / "node.pem", self.authority.issue(host), _PRIVATE)
         replace_file(self._own / "ca.crt", trusted, 0o644)
-        replace_file(self._own / "targets.json", contents.targets(plan.zones).encode(), 0o644)
-        lists = [file for host in plan.hosts() for file in (self.path / host).glob("*.env")]
-        for file in (*lists, *self._own.glob("*.profile")):
-            text = _ADDRESSES.sub(lambda match: match[1] + contents.places(plan.zones).encode(), file.read_bytes())
-            replace_file(file, text, _PRIVATE)
-        replace_file(self._own / "cluster.json", _encoded(plan), _PRIVATE)
 
     def _files_of(self, host: str) -> dict[str, str | bytes]:
         plan = self.plan
@@ -162,7 +171,7 @@ class Folder:
             found["requirepass"] = self._password("admin") + "\n"
             found["makoredis.yml"] = contents.configuration(host, plan.zones[host], plan.maxmemory)
             found["makoredis.env"] = contents.node_environment(plan.zones)
-            found["makoredis@.service"] = _shipped("conf/deploy/makoredis@.service")
+            found[_NODE_UNIT] = _shipped(f"conf/deploy/{_NODE_UNIT}")
         if host == plan.archiver:
             found["archive.key"] = (self._own / "archive.key").read_bytes()
             found["archive.env"] = contents.archive_environment(plan.zones, self._password("archive"), plan.archive)

@@ -74,20 +74,21 @@ class Machine:
         template, at, instance = name.partition("@")
         text = self.path(f"/etc/systemd/system/{template}{at}.service").read_text().replace("%i", instance)
         unit = dict(re.findall(r"(?m)^(\w+)=(.*)", text.partition("[Service]")[2].partition("[Install]")[0]))
-        assert _RESTRICTIONS.items() <= unit.items() and unit["User"] == "makoredis"
+        assert _RESTRICTIONS.items() <= unit.items()
         assert all(map(_HARMLESS.fullmatch, unit.keys() - _PLAYED - _RESTRICTIONS.keys())), "a directive is not played"
-        state = f"/var/lib/{unit['StateDirectory']}"
+        state, user = f"/var/lib/{unit['StateDirectory']}", unit["User"]
+        assert user != "root"
         variables = dict(re.findall(r"(?m)^(\w+)=(.*)", self.path(unit["EnvironmentFile"].lstrip("-")).read_text()))
         variables |= {"STATE_DIRECTORY": state, "CREDENTIALS_DIRECTORY": "/var/tmp/credentials"}
-        lines = [f"install -d -o {UID} -m 700 {state}", "mount -t tmpfs none /var/tmp"]
+        lines = [f"install -d -o {user} -m 700 {state}", "mount -t tmpfs none /var/tmp"]
         if credential := unit.get("LoadCredential"):
             key, file = credential.split(":")
-            lines.append(f"install -D -o {UID} -m 400 {file} /var/tmp/credentials/{key}")
+            lines.append(f"install -D -o {user} -m 400 {file} /var/tmp/credentials/{key}")
         # The sources may lie in /tmp or in a home, so those become read-only instead of empty.
         lines += [f"mount --bind {path} {path}" for path in (state, *unit.get("ReadWritePaths", "").split(), "/tmp")]
         lines += [f"mount -o remount,bind,ro {path}" for path in ("/etc", "/var/lib", "/tmp", "/")]
         lines += [f"export {key}={shlex.quote(value)}" for key, value in variables.items()]
-        as_user = f"setpriv --reuid {UID} --regid {UID} --clear-groups --no-new-privs"
+        as_user = f"setpriv --reuid {user} --regid {user} --clear-groups --no-new-privs"
         return "\n".join([*lines, f"cd {unit.get('WorkingDirectory', '/')}", f"exec {as_user} {unit['ExecStart']}"])
 
     def kill(self, *names: str) -> None:

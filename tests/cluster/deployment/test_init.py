@@ -26,8 +26,8 @@ print(client.incr("orders"))
 
 @pytest.fixture
 def machines(tmp_path):
-    if not all(map(shutil.which, ("unshare", "setpriv"))):
-        pytest.skip("needs unshare and setpriv")
+    if not all(map(shutil.which, ("unshare", "setpriv", "useradd"))):
+        pytest.skip("needs unshare, setpriv and useradd")
     try:
         with Network(4) as network:
             made = machines_of(network, tmp_path, "abcd")
@@ -142,6 +142,32 @@ def test_five_commands_make_a_cluster_that_outlives_a_host_and_its_authority(mac
     assert "belongs to another cluster" in operator.run("other/deploy.sh b", 1)
 
 
+def test_an_installation_that_could_not_work_is_refused(machines):
+    operator, (a, b, c, d) = Operator(machines), (machines[host] for host in "abcd")
+    operator.run("makoredis init --hosts a,b,c --archiver d --archive /var/lib/volume")
+
+    a.path("/etc/systemd/system/makoredis@.service").write_text("# an earlier unit, which would not pass --join")
+    b.path("/etc/hosts").write_text("fd00::2 b\n")
+    c.path("/etc/makoredis").mkdir()
+    c.path("/etc/makoredis/origin.new").touch()  # an installation was killed
+    d.path("/var/lib/volume").mkdir()
+    output = operator.run(f"{FOLDER}/deploy.sh a b c d", 1)
+    assert "makoredis@.service is from another installation" in output and "b has no IPv4 address" in output
+    assert "chown makoredis-archive /var/lib/volume" in output
+    assert [each.name for each in (a, b, c, d) if any(each.path("/etc/enabled").iterdir())] == ["c"]
+
+    assert d.run("chown", "makoredis-archive", "/var/lib/volume").returncode == 0
+    operator.run(f"{FOLDER}/deploy.sh d")
+    assert d.path("/etc/enabled/makoredis-archive").exists()
+
+    # A removed node would join again if it were started.
+    c.path("/etc/enabled/makoredis@node").unlink()
+    for change in ("--add e", "--remove c", "--archiver c"):
+        operator.run(f"makoredis init {change}")
+    operator.run(f"{FOLDER}/deploy.sh c")
+    assert [each.name for each in c.path("/etc/enabled").iterdir()] == ["makoredis-archive"]
+
+
 def _slowlog(machine):
     return "slowlog-max-len: '256'" in machine.path("/etc/makoredis/makoredis.yml").read_text()
 
@@ -161,6 +187,7 @@ def _check_the_list(operator, status):
         public = {file.name for file in machine.path("/etc/makoredis").iterdir() if file.stat().st_mode & 0o077}
         assert public == {"ca.crt", "origin"} and _slowlog(machine)
         assert machine.path("/var/lib/makoredis/data").stat().st_uid == UID
+    assert operator.machines["c"].path("/var/lib/makoredis-archive").stat().st_uid not in (0, UID)
     (group,) = json.loads(operator.own.path(f"{FOLDER}/operator/targets.json").read_text())
     scrape = "import sys, urllib.request as u; [print(u.urlopen(f'http://{t}/metrics').read()) for t in sys.argv[1:]]"
     assert operator.own.run(sys.executable, "-c", scrape, *group["targets"]).stdout.count('verdict="healthy"} 1') == 3

@@ -84,7 +84,7 @@ def test_a_change_replaces_only_certificates_and_lists_of_hosts():
     admin = read_profile(FOLDER / "operator/admin.profile")
     assert changed_by("--renew") == certificates
     assert changed_by("--add d --zones z") == lists
-    assert changed_by("--remove a") == lists - {"a/makoredis.env"} | {"d/makoredis.env"}
+    assert changed_by("--remove a") == lists - {"a/makoredis.env"} | {"d/makoredis.env", "a/makoredis@.service"}
     assert json.loads(snapshot()["operator/targets.json"])[0]["targets"] == [
         "10.0.0.2:9380",
         "[fd00::3]:9380",
@@ -95,6 +95,23 @@ def test_a_change_replaces_only_certificates_and_lists_of_hosts():
     assert changed_by("--archiver d") == {"vault/makoredis-archive.service", "operator/cluster.json", "d/node.pem"}
     assert "operator/authority.pem" in changed_by("--replace-authority")
     assert "operator/authority.pem" not in changed_by("--replace-authority"), "a repetition keeps the old one trusted"
+
+
+def test_the_operators_own_addresses_stay():
+    for name in ("standby", "app"):
+        (FOLDER / f"operator/{name}.profile").write_text("MAKOREDIS_ADDRESSES=elsewhere:6380\n")
+    for line in ("--renew", "--replace-authority"):
+        assert not any(name.endswith(".profile") for name in changed_by(line))
+    assert "operator/standby.profile" not in changed_by("--add d")
+
+
+@pytest.mark.parametrize("form", ["={}", '="{}"', " = {}"])
+def test_a_list_of_hosts_is_replaced_whole(form):
+    file = FOLDER / "operator/app.profile"
+    file.write_text(f"MAKOREDIS_ADDRESSES{form.format('a:6380, gone:6380')}\nMAKOREDIS_USER=app\n")
+    assert init("--add d") == 0
+    profile = read_profile(file)
+    assert [host for host, _ in profile.addresses] == ["a", "10.0.0.2", "fd00::3", "d"] and profile.user == "app"
 
 
 def test_an_authority_that_ends_soon_renews_nothing(monkeypatch, capsys):
