@@ -38,7 +38,7 @@ FILE_KEYS = {
     "reads": "How a leader confirms its leadership for a read: with a `lease`, or with a round trip to a `quorum`.",
     "redirect": "A command whose leader is another node is forwarded (`forward`) or gets a MOVED reply (`moved`).",
     "heartbeat_ms": "Interval between a leader's heartbeats.",
-    "election_ms": "The first follower starts an election after this long without a heartbeat, and each further one a little later.",
+    "election_ms": "The first follower starts an election after this long without a heartbeat, the others later.",
     "quiesce_ms": "A replica group that is idle for this long stops its heartbeats until the next request; 0: never.",
     "max_staleness_ms": "A READONLY connection gets an error if the replica's data may be older than this.",
     "max_clock_offset_ms": "A peer whose clock is ahead by more is refused. `election_ms` must be at least twice this.",
