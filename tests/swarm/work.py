@@ -79,10 +79,11 @@ LINES_MAX = 500_000
 PIPELINE_LENGTH, PIPELINES_TO_RECOVER = 60, 3
 SLACK = {"lines": 0, "allocated": 50_000, "sent": 500, "logged": 500, "cpu": 150}
 FUNCTION_SLACK = 300
-UNJUDGED = ("MemoryAccounts.release_arguments", "count_indexes", "_digest", "KeyOrder._key")
-"""These count only in the sum. They look at each connection or index about once a second, or do work that writes have
-put off: each library is hashed once, and up to 512 new documents are sorted in."""
 """Each measure has what is added to its value beside little, in lines, bytes or microseconds."""
+UNJUDGED = ("MemoryAccounts.release_arguments", "Client.forget_arguments", "count_indexes", "_digest", "KeyOrder._key")
+UNJUDGED += ("Uses.trim", "Uses._keep")
+"""These count only in the sum. They look at each connection or index about once a second, or do work that writes have
+put off: each library is hashed once, up to 512 new documents are sorted in, and eight uses leave a full dict."""
 QUERY_BYTES = 150_000
 """A query allocates arrays with an element for each document, so its memory has this further slack."""
 WINDOW_MS = 60
