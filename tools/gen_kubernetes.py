@@ -19,7 +19,7 @@ _NODES = """\
 #
 #   sh conf/deploy/kubernetes-update.sh -f conf/deploy/kubernetes.yml
 #
-# That includes the Secret and `replicas`. Do not use `kubectl scale`: the next `kubectl apply` would take the added
+# That includes the Secrets and `replicas`. Do not use `kubectl scale`: the next `kubectl apply` would take the added
 # pods away at once. docs/production.md, "Kubernetes", has the rest.
 """
 _ARCHIVE = """\
@@ -30,8 +30,8 @@ _ARCHIVE = """\
 #   kubectl exec deploy/makoredis-archive -- makoctl archive-status --key-file /secret/key s3://bucket/prod
 """
 MANIFESTS = {
-    ROOT / "conf/deploy/kubernetes.yml": (_NODES, ("secrets", "services", "statefulset", "budget")),
-    ROOT / "conf/deploy/kubernetes-archive.yml": (_ARCHIVE, ("archive",)),
+    ROOT / "conf/deploy/kubernetes.yml": (_NODES, ("secrets", "configuration", "services", "statefulset", "budget")),
+    ROOT / "conf/deploy/kubernetes-archive.yml": (_ARCHIVE, ("archive-key", "archive")),
 }
 """Each manifest has its header and its templates."""
 
@@ -41,7 +41,7 @@ def manifest(header: str, templates: tuple[str, ...]) -> str:
     only = [f"--show-only=templates/{name}.yaml" for name in templates]
     command = ["helm", "template", "makoredis", str(CHART), "--set", _VALUES, *only]
     text = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
-    text = re.sub(r"(?m)^# Source: .*\n|^(  # .*\n)?  annotations: \{helm\.sh/.*\n|^\n", "", text)
+    text = re.sub(r"(?m)^# Source: .*\n|^( +# .*\n)? +annotations: \{(helm\.sh|makoredis)/.*\n|^\n", "", text)
     return header + re.sub('"[0-9a-f]{64}"', '""', text).removeprefix("---\n")
 
 

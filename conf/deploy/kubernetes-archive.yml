@@ -10,6 +10,12 @@ metadata:
 stringData:
   # Keep a copy of the key outside this cluster: a restore needs it.
   key: ""
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: makoredis-archive-s3
+stringData:
   AWS_ACCESS_KEY_ID: ""
   AWS_SECRET_ACCESS_KEY: ""
 ---
@@ -46,10 +52,10 @@ spec:
                 secretKeyRef: {name: makoredis, key: password}
             - name: AWS_ACCESS_KEY_ID
               valueFrom:
-                secretKeyRef: {name: makoredis-archive, key: AWS_ACCESS_KEY_ID}
+                secretKeyRef: {name: makoredis-archive-s3, key: AWS_ACCESS_KEY_ID}
             - name: AWS_SECRET_ACCESS_KEY
               valueFrom:
-                secretKeyRef: {name: makoredis-archive, key: AWS_SECRET_ACCESS_KEY}
+                secretKeyRef: {name: makoredis-archive-s3, key: AWS_SECRET_ACCESS_KEY}
             - {name: AWS_DEFAULT_REGION, value: "us-east-1"}
           resources:
             requests: {cpu: 250m, memory: 512Mi}

@@ -9,7 +9,7 @@
 #
 #   sh conf/deploy/kubernetes-update.sh -f conf/deploy/kubernetes.yml
 #
-# That includes the Secret and `replicas`. Do not use `kubectl scale`: the next `kubectl apply` would take the added
+# That includes the Secrets and `replicas`. Do not use `kubectl scale`: the next `kubectl apply` would take the added
 # pods away at once. docs/production.md, "Kubernetes", has the rest.
 apiVersion: v1
 kind: Secret
@@ -20,6 +20,12 @@ stringData:
   password: ""
   # The secret that nodes prove to each other.
   masterauth: ""
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: makoredis-configuration
+stringData:
   makoredis.yml: |
     cluster: makoredis
     # One shard is the fastest on three pods. With more pods, add shards: `makoctl add-shard`, then `makoctl rebalance`.
@@ -144,7 +150,12 @@ spec:
             - {name: data, mountPath: /data}
       volumes:
         - name: conf
-          secret: {secretName: makoredis}
+          projected:
+            sources:
+              - secret: {name: makoredis-configuration}
+              - secret:
+                  name: makoredis
+                  items: [{key: password, path: password}, {key: masterauth, path: masterauth}]
   volumeClaimTemplates:
     - metadata:
         name: data

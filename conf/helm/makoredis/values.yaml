@@ -22,6 +22,7 @@ storage:
 parameters: {}
 
 # The Service for clients. The default is the release's name with `-clients`.
+# A generated certificate has the name that was set when it was generated.
 serviceName: ""
 
 auth:

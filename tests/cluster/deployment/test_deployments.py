@@ -16,15 +16,16 @@ from tests.cluster.processes import ROOT, Command, Commands, wait_for
 from tools.ports import free_ports
 
 DEPLOY = ROOT / "conf" / "deploy"
-OBJECTS = {each["kind"]: each for each in yaml.safe_load_all((DEPLOY / "kubernetes.yml").read_text("utf-8"))}
+DOCUMENTS = list(yaml.safe_load_all((DEPLOY / "kubernetes.yml").read_text("utf-8")))
+OBJECTS = {each["kind"]: each for each in DOCUMENTS}
 (CONTAINER,) = OBJECTS["StatefulSet"]["spec"]["template"]["spec"]["containers"]
-SECRET = OBJECTS["Secret"]["stringData"]
+SECRET = {key: text for each in DOCUMENTS for key, text in each.get("stringData", {}).items()}
 ZONES = ("a", "b", "", "")
 """Of the pods. A cluster without zone labels passes an empty one."""
 
 
 def _mount(folder: Path, shards: int = 1) -> Path:
-    """Writes the Secret's files, with both secrets filled in. Returns the configuration file."""
+    """Writes the Secrets' files, with both secrets filled in. Returns the configuration file."""
     for name, text in (SECRET | {"password": "word", "masterauth": "other"}).items():
         (folder / name).write_text(text.replace("/conf/", f"{folder}/").replace("shards: 1\n", f"shards: {shards}\n"))
     return folder / "makoredis.yml"
@@ -74,7 +75,7 @@ def test_the_manifest_starts_no_node_until_its_secrets_are_filled_in(tmp_path: P
 
 def test_the_manifest_fits_the_schema() -> None:
     validator = pytest.importorskip("kubernetes_validate.utils")
-    for each in yaml.safe_load_all((DEPLOY / "kubernetes.yml").read_text("utf-8")):
+    for each in DOCUMENTS:
         validator.validate(each, validator.latest_version(), strict=True)
 
 

@@ -39,7 +39,7 @@ def rendered(values):
 
 
 def configuration(values):
-    return yaml.safe_load(rendered(values)["Secret", RELEASE]["stringData"]["makoredis.yml"])
+    return yaml.safe_load(rendered(values)["Secret", f"{RELEASE}-configuration"]["stringData"]["makoredis.yml"])
 
 
 def secrets_of(space):
@@ -117,6 +117,34 @@ def test_install_upgrade_and_rollback_keep_the_secrets_and_take_one_pod_at_a_tim
     assert secrets_of(space) == first, "the volumes have outlasted the release"
 
 
+def test_a_rollback_brings_no_replaced_secret_back(space):
+    helm("install", RELEASE, CHART, "--set", EVERYTHING, space=space)
+    for suffix, key in ("", "password"), ("", "masterauth"), ("-tls", "tls.crt"), ("-archive", "key"):
+        space.kubectl("patch", "secret", RELEASE + suffix, "-p", json.dumps({"stringData": {key: "replaced"}}))
+    replaced = secrets_of(space)
+    helm("upgrade", RELEASE, CHART, "--reuse-values", "--set", "parameters.timeout=60", space=space)
+    assert {key for (_, key), _ in secrets_of(space).items() - replaced.items()} == {"makoredis.yml"}
+    helm("rollback", RELEASE, space=space)
+    assert secrets_of(space) == replaced
+
+
+def test_new_credentials_restart_the_archiver(space):
+    def template():
+        return space.kubectl("get", "deployment", f"{RELEASE}-archive", "-o", "jsonpath={.spec.template}")
+
+    helm("install", RELEASE, CHART, "--set", "archive.place=s3://bucket/prod", space=space)
+    first = template()
+    helm("upgrade", RELEASE, CHART, "--reuse-values", "--set", "archive.secretAccessKey=new", space=space)
+    assert b64decode(secrets_of(space)[f"{RELEASE}-archive-s3", "AWS_SECRET_ACCESS_KEY"]) == b"new"
+    assert template() != first
+
+
+def test_a_name_that_is_taken_is_refused(space):
+    assert "must differ" in helm("install", RELEASE, CHART, "--set", f"serviceName={RELEASE}", space=space, fails=True)
+    space.kubectl("create", "secret", "generic", RELEASE, "--from-literal=password=of-an-application")
+    assert "give the release another name" in helm("install", RELEASE, CHART, space=space, fails=True)
+
+
 def test_no_upgrade_or_rollback_takes_two_pods_away(space):
     def replicas():
         return int(space.kubectl("get", "statefulset", RELEASE, "-o", "jsonpath={.spec.replicas}"))
@@ -136,7 +164,8 @@ def test_no_upgrade_or_rollback_takes_two_pods_away(space):
 def mount(objects, folder):
     """Writes the Secrets' files. Returns what stands for each path of the containers."""
     places = {f"/{name}/": f"{folder}/{name}/" for name in ("conf", "tls", "secret")}
-    for place, name in zip(places.values(), (RELEASE, f"{RELEASE}-tls", f"{RELEASE}-archive")):
+    for path, suffix in ("/conf/", ""), ("/conf/", "-configuration"), ("/tls/", "-tls"), ("/secret/", "-archive"):
+        place, name = places[path], RELEASE + suffix
         os.makedirs(place, exist_ok=True)
         secret = objects.get(("Secret", name), {"data": {}})
         texts = secret.get("stringData") or {key: b64decode(data).decode() for key, data in secret["data"].items()}

@@ -207,7 +207,7 @@ def test_a_replay_leaves_out_what_is_void_later_or_of_a_removed_shard(tmp_path: 
 def test_the_deployments_run_valid_command_lines() -> None:
     deploy = Path(__file__).parents[3] / "conf/deploy"
     objects = list(yaml.safe_load_all((deploy / "kubernetes-archive.yml").read_text()))
-    (container,) = objects[1]["spec"]["template"]["spec"]["containers"]
+    (container,) = objects[-1]["spec"]["template"]["spec"]["containers"]
     unit = (deploy / "makoredis-archive.service").read_text().partition("ExecStart=")[2].splitlines()[0]
     unit = unit.replace("${PLACE}", "s3://bucket/prod").replace("$OPTIONS", "--keep 7d")
     for words in (container["args"], unit.split()[1:]):

@@ -14,10 +14,22 @@
 {{ .Values.archive.existingSecret | default (printf "%s-archive" .Release.Name) }}
 {{- end }}
 
-{{/* Returns a key's present value in a Secret, or else 64 random hexadecimal digits. */}}
+{{/*
+A generated Secret is a hook, which is rendered only while the Secret is missing. So it belongs to no revision, and no
+upgrade, rollback or uninstall changes it.
+*/}}
 {{- define "makoredis.generatedOnce" -}}
-{{- $present := lookup "v1" "Secret" .root.Release.Namespace .secret | dig "data" .key "" | b64dec -}}
-{{ $present | default (randBytes 32 | sha256sum) | quote }}
+annotations: {helm.sh/hook: "pre-install,pre-upgrade"}
+{{- end }}
+
+{{/* Returns some text if a Secret is missing. Fails if another Secret has its name, as a missing key shows. */}}
+{{- define "makoredis.isMissing" -}}
+{{- $present := lookup "v1" "Secret" .root.Release.Namespace .secret -}}
+{{- if not $present -}}
+missing
+{{- else if not (dig "data" .key "" $present) -}}
+{{- fail (printf "the Secret %s exists, and has no key %s; give the release another name" .secret .key) -}}
+{{- end -}}
 {{- end }}
 
 {{/* Returns the node's parameters as lines of YAML. */}}

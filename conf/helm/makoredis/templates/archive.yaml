@@ -1,15 +1,12 @@
 {{- if .Values.archive.place }}
 {{- $name := printf "%s-archive" .Release.Name }}
-{{- $secret := include "makoredis.archiveSecret" . }}
+{{- $credentials := .Values.archive.existingSecret | default (printf "%s-s3" $name) }}
 {{- if not .Values.archive.existingSecret -}}
 apiVersion: v1
 kind: Secret
 metadata:
-  name: {{ $name }}
-  annotations: {helm.sh/resource-policy: keep}
+  name: {{ $credentials }}
 stringData:
-  # Keep a copy of the key outside this cluster: a restore needs it.
-  key: {{ include "makoredis.generatedOnce" (dict "root" . "secret" $name "key" "key") }}
   AWS_ACCESS_KEY_ID: {{ quote .Values.archive.accessKeyId }}
   AWS_SECRET_ACCESS_KEY: {{ quote .Values.archive.secretAccessKey }}
 {{- end }}
@@ -27,6 +24,8 @@ spec:
   template:
     metadata:
       labels: {app: {{ $name }}}
+      # The archiver reads its credentials when it starts, so each upgrade and rollback restarts it.
+      annotations: {makoredis/revision: {{ quote .Release.Revision }}}
     spec:
       {{- include "makoredis.placement" . }}
       enableServiceLinks: false
@@ -53,7 +52,7 @@ spec:
             {{- range list "AWS_ACCESS_KEY_ID" "AWS_SECRET_ACCESS_KEY" }}
             - name: {{ . }}
               valueFrom:
-                secretKeyRef: {name: {{ $secret }}, key: {{ . }}}
+                secretKeyRef: {name: {{ $credentials }}, key: {{ . }}}
             {{- end }}
             - {name: AWS_DEFAULT_REGION, value: {{ quote .Values.archive.region }}}
             {{- with .Values.archive.endpoint }}
@@ -70,7 +69,7 @@ spec:
       volumes:
         - name: secret
           secret:
-            secretName: {{ $secret }}
+            secretName: {{ include "makoredis.archiveSecret" . }}
             defaultMode: 0440
             items: [{key: key, path: key}]
         {{- if .Values.tls.enabled }}

@@ -1,3 +1,6 @@
+{{- if eq .Values.serviceName .Release.Name }}
+{{- fail "serviceName must differ from the release's name, which the nodes' own Service has" }}
+{{- end -}}
 # For clients: any node takes any command, so it does not matter whom they get.
 apiVersion: v1
 kind: Service

@@ -109,16 +109,12 @@ spec:
             {{- end }}
       volumes:
         - name: conf
-          {{- if .Values.auth.existingSecret }}
           projected:
             sources:
-              - secret: {name: {{ $name }}, items: [{key: makoredis.yml, path: makoredis.yml}]}
+              - secret: {name: {{ $name }}-configuration}
               - secret:
-                  name: {{ .Values.auth.existingSecret }}
+                  name: {{ include "makoredis.authSecret" . }}
                   items: [{key: password, path: password}, {key: masterauth, path: masterauth}]
-          {{- else }}
-          secret: {secretName: {{ $name }}}
-          {{- end }}
         {{- if .Values.tls.enabled }}
         - name: tls
           secret: {secretName: {{ include "makoredis.tlsSecret" . }}, defaultMode: 0440}

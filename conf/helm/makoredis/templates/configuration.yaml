@@ -1,0 +1,16 @@
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ .Release.Name }}-configuration
+stringData:
+  makoredis.yml: |
+    cluster: {{ .Release.Name }}
+    # One shard is the fastest on three pods. With more pods, add shards: `makoctl add-shard`, then `makoctl rebalance`.
+    # A cluster that exists keeps the shards that it has.
+    shards: {{ .Values.shards }}
+    replication_factor: 3
+    parameters:
+      requirepass: {file: /conf/password}
+      masterauth: {file: /conf/masterauth}
+      # The container needs 1.3 x maxmemory + maxmemory-clients + 0.5 GB.
+      {{- include "makoredis.parameters" . | trim | nindent 6 }}
