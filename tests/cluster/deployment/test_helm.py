@@ -61,14 +61,22 @@ def test_maxmemory_leaves_the_room_that_the_manual_asks_for(memory, megabytes):
 
 
 def test_parameters_override_the_charts_and_stay_text():
-    values = r"parameters.maxmemory=1000000000,parameters.notify-keyspace-events=,sentinel.masterName=a: #b"
+    values = r"parameters.maxmemory=1000000000,parameters.notify-keyspace-events=,sentinel.masterName=#a:"
     parameters = configuration(values)["parameters"]
     assert (parameters["maxmemory"], parameters["notify-keyspace-events"]) == (10**9, "")
-    assert parameters["sentinel-master-name"] == "a: #b"
+    assert parameters["sentinel-master-name"] == "#a:"
 
 
 @pytest.mark.parametrize(
-    "value", ["replicas=2", "replica=5", "resources.memory=4G", "tls.enable=true", "parameters.requirepass=open"]
+    "value",
+    [
+        "replicas=2",
+        "replica=5",
+        "resources.memory=4G",
+        "tls.enable=true",
+        "parameters.requirepass=open",
+        "sentinel.masterName=my master",
+    ],
 )
 def test_the_schema_refuses_a_wrong_value(value):
     assert "schema" in helm("template", RELEASE, CHART, "--set", value, fails=True)
