@@ -12,7 +12,8 @@ from makoredis.data.effects import Delete, MoveValue, PutValue, SetDeadline
 from makoredis.data.encoding import encode_put, weight
 from makoredis.data.keyspace import kind_of
 from makoredis.data.paging import check_copy, is_shared_by_copies
-from makoredis.data.values import TYPE_NAMES, List, Stream, TimeSeries, Value
+from makoredis.data.values import TYPE_NAMES, List, Set, Stream, TimeSeries, Value
+from makoredis.data.values.packed_index import INDEXED_FROM
 from resp.replies import OK, Reply, Simple
 
 NO_SUCH_KEY = ClientError("ERR no such key")
@@ -22,6 +23,8 @@ NO_TYPE = Simple(b"none")
 _TYPE_REPLIES = {kind: Simple(name) for kind, name in TYPE_NAMES.items()}
 _MOVED_FROM: Final = 256
 """A lighter value is logged whole, because a move ties two keys together until a checkpoint (`data.moves`)."""
+_SET_MOVED_FROM: Final = INDEXED_FROM
+"""A set with an index cannot be logged as it is: each of its members would have to be encoded again."""
 
 
 @command("DEL", "Deletes one or more keys.")
@@ -93,7 +96,8 @@ def _move(access: Access, source: bytes, value: Value, target: Access, destinati
     if access.space.config.is_followed:  # a consumer may resume with a pattern that only the destination matches
         is_heavy = weight(value) >= sizes.LARGE_LENGTH
     else:
-        is_heavy = isinstance(value, Stream) or weight(value) >= _MOVED_FROM
+        is_indexed_set = isinstance(value, Set) and len(value) >= _SET_MOVED_FROM
+        is_heavy = is_indexed_set or isinstance(value, Stream) or weight(value) >= _MOVED_FROM
     if (is_heavy or sizes.is_large(value)) and _is_local(access, source, destination):
         target.apply(MoveValue(target.database.id, destination, db, source))
         target.database.note_use(destination, access.now_ms, 0, use_count)

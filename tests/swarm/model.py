@@ -33,6 +33,7 @@ PLAIN_LIMITS = [
     (set_values, "PACKED_MEMBERS_MAX", 0),
     (sorted_set_values, "PACKED_MEMBERS_MAX", 0),
     (key_commands, "_MOVED_FROM", 1 << 40),
+    (key_commands, "_SET_MOVED_FROM", 1 << 40),
     (sizes, "LARGE_LENGTH", 1 << 40),
 ]
 """The compiler inlines most of these, so they take effect only in the sources."""

@@ -9,6 +9,7 @@ from makoredis.base.errors import ClientError
 from makoredis.data import disposal, parts, sizes
 from makoredis.data.effects import MoveValue, PutValue
 from makoredis.data.slot_table import SlotTable
+from makoredis.data.values.packed_index import INDEXED_FROM
 from makoredis.storage.engine import ops_size
 from makoredis.storage.layout import shard_range
 from makoredis.storage.state import FIRST_PART, NEXT_PART, StateTable
@@ -163,6 +164,15 @@ def test_a_large_value_moves_by_reference(request_: str) -> None:
     assert type(effect) is MoveValue and len(world.log[-1]) < 200
     database = world.local.space.by_id[effect.db]
     assert database.get(effect.key) is value and database.deadline(effect.key) == 1900000000000
+    world.twin()
+
+
+@pytest.mark.parametrize(("length", "kind"), [(INDEXED_FROM - 1, PutValue), (INDEXED_FROM, MoveValue)])
+def test_a_set_with_an_index_moves_by_reference(length: int, kind: type) -> None:
+    world = with_one("set", length)
+    world.batch_sizes()
+    world.do("RENAME set other")
+    assert type(decode_payload(world.log[-1]).transactions[-1].effects[0]) is kind
     world.twin()
 
 
