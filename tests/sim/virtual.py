@@ -3,12 +3,13 @@
 N nodes have N shards with three replicas each. `--nodes 1` is one shard on three replicas, with all clients at its
 leader. A turn takes the CPU time that it uses here, scaled by a reference loop, plus 5 µs per socket call. Clients are
 closed loops. Bandwidth, faults and the garbage collector are not simulated.
+Each load has a new cluster, so it does not pay for background work on another load's keys.
 
 Loads: `app`, `transfer`, `zipf` (transfers on hot accounts), `script-zipf`, `mget` (10 keys), `mix` (`app` with
 10 % transfers), and `tpcc` (a warehouse for each shard, at a tenth of its size). `name/16` is a pipeline of 16, and
 `name@routed` sends each request to the leader of its first key. `reads` is GETs with 5 % SETs, and `name@followers` has
 as many READONLY clients on each replica. `name@watched` adds a reader and a subscriber on each node; `delay` is their
-median and p99 in ms. Put these two last: nodes remember readers for a minute.
+median and p99 in ms.
 
 `CPU` and `in sync` are shares of the nodes' time. `µs`, `frames`, `turns` and `entries` are per request. `group` is
 requests per group commit, and `refused` the share of attempts that could not take their locks at once.
@@ -44,9 +45,9 @@ def main(arguments):
 
     gc.disable()
     print(_row(COLUMNS.split(", ")))
-    for size in map(int, given.nodes.split(",")):
+    for size, load in itertools.product(map(int, given.nodes.split(",")), given.loads.split(",")):
         cluster = Cluster(size, given.speed, given.network_us, given.sync_us)
-        for load, clients in itertools.product(given.loads.split(","), map(int, given.clients.split(","))):
+        for clients in map(int, given.clients.split(",")):
             print(_row([size, load, clients, *cluster.measure(load, clients, given.rounds)]), flush=True)
             gc.collect()
 
