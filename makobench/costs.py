@@ -43,7 +43,20 @@ def _record(rng: Random, number: int) -> list[bytes]:
 
 
 def _ids(rng: Random, number: int) -> list[bytes]:
-    return [b"SADD", b"friends:%d" % number, *[b"%d" % rng.getrandbits(23) for _ in range(2 + number % 11)]]
+    ids = [b"%d" % rng.getrandbits(23) for _ in range(2 + number % 11)]
+    if rng.getrandbits(1):
+        return [b"SADD", b"friends:%d" % number, *ids]
+    scored = [word for each in ids for word in (b"%d" % (1_800_000_000 + rng.getrandbits(20)), b"post:" + each)]
+    return [b"ZADD", b"viewed:%d" % number, *scored]
+
+
+def _mixed(rng: Random, number: int) -> list[bytes]:
+    return rng.choice((_counter, _session, _record, _ids))(rng, number)
+
+
+def _tagged(rng: Random, number: int) -> list[bytes]:
+    name, key, *rest = _mixed(rng, number)
+    return [name, b"{tenant}:" + key, *rest]
 
 
 def _noise(rng: Random, number: int) -> list[bytes]:
@@ -54,7 +67,9 @@ KINDS: dict[str, Callable[[Random, int], list[bytes]]] = {
     "counters": _counter,
     "sessions in JSON, with deadlines": _session,
     "hashes of six fields": _record,
-    "sets of 2 to 12 ids": _ids,
+    "sets and sorted sets of 2 to 12 ids": _ids,
+    "a mix of those four": _mixed,
+    "that mix with one hash tag": _tagged,
     "96 random bytes": _noise,
 }
 """By title, a function that returns the command for the key with a number."""

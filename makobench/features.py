@@ -340,14 +340,19 @@ def _types(reply: Any) -> Iterator[str]:
 
 def report(costs: Costs) -> str:
     """Returns a table of all uses, followed by the geometric mean of their ratios and the worst ones."""
-    ratios = {title: own / other for title, (own, other) in costs.items() if other}
     rows = [
-        (title, f"{own:,.1f}", *((f"{other:,.1f}", f"{ratios[title]:.2f}") if other else ("no module", "")))
+        (title, f"{own:,.1f}", *((f"{other:,.1f}", f"{own / other:.2f}") if other else ("no module", "")))
         for title, (own, other) in costs.items()
     ]
     text = table(("CPU µs per operation", "makoredis", "redis-server", "ratio"), rows)
+    return f"{text}\n\n{summary(costs)}".rstrip()
+
+
+def summary(costs: Costs) -> str:
+    """Returns two sentences, with the geometric mean of the ratios and the worst ones; nothing if there is no ratio."""
+    ratios = {title: own / other for title, (own, other) in costs.items() if other}
     if not ratios:
-        return text
+        return ""
     worst = "; ".join(f"{title}, {ratios[title]:.1f}" for title in sorted(ratios, key=lambda t: -ratios[t])[:WORST])
     mean = geometric_mean(ratios.values())
-    return f"{text}\n\nThe geometric mean of {len(ratios)} ratios is **{mean:.2f}**. The highest are: {worst}."
+    return f"The geometric mean of {len(ratios)} ratios is **{mean:.2f}**. The highest are: {worst}."

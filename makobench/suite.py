@@ -52,13 +52,13 @@ SUMMARY_FILE = "suite.json"
 RETRY_SECONDS = 0.1
 ROUNDS = 3
 ROUNDS_FOLDER = "rounds"
-STEP_SECONDS_MAX = 120
+STEP_SECONDS_MAX = 300
 DISKS = "disks"
 EXPERIMENTS = (
     *(DISKS, "memory", "simulated", "features", "overload", "soak", "applications"),
     *("tpcc", "failover", "followers", "compiler", "geo", "micro"),
 )
-"""The suite runs them in this order. The README needs the first three."""
+"""The suite runs them in this order. The README needs the first four."""
 REDIS = "redis-server"
 EVERYSEC = "redis-server, everysec"
 LAYOUTS = {"one node": (1, 1), "three replicas": (3, 1), "three shards": (3, 3)}

@@ -259,6 +259,7 @@ class Figures:
         rows = [[name, *(f"{size:,.0f}" for size in pair)] for name, pair in packed.items()]
         return {
             "memory_keys": str(self.summary.memory_keys),
+            "memory_count": f"{self.summary.memory_keys:,}",
             "memory_table": costs.memory_table(sizes) if sizes else MISSING,
             "memory_ratio": span(f"{own / max(other, 1):.1f}" for own, other, *_ in sizes.values())
             if sizes
@@ -267,7 +268,11 @@ class Figures:
         }
 
     def _features(self) -> Values:
-        return {"features_table": features.report(self.summary.features) if self.summary.features else MISSING}
+        found = self.summary.features
+        return {
+            "features_table": features.report(found) if found else MISSING,
+            "features_summary": features.summary(found) or MISSING,
+        }
 
     def _simulated(self) -> Values:
         found = self.summary.simulated

@@ -101,7 +101,8 @@ def test_the_pages_have_the_mean_of_the_features_and_the_range_of_memory(tmp_pat
     page = generate(tmp_path / "results", tmp_path / "docs")
     assert "| KEYS | 400.0 | 100.0 | 4.00 | | JSON.SET | 30.0 | no module |" in page
     assert "mean of 2 ratios is **2.00**. The highest are: KEYS, 4.0; GET, 1.0." in page
-    assert "[0.5 to 1.2 times the memory]" in generate(tmp_path / "results", tmp_path / "docs", "README.md")
+    readme = generate(tmp_path / "results", tmp_path / "docs", "README.md")
+    assert "[0.5 to 1.2 times the memory]" in readme and "**2.00**. The highest are: KEYS, 4.0; GET, 1.0." in readme
 
 
 def test_the_leaders_cpu_time_is_shown_beside_that_of_all_nodes(tmp_path):
