@@ -125,3 +125,14 @@ def test_what_is_void_is_no_change(world: SpreadWorld) -> None:
     leader.knowledge.learn([ClosedEpochs(2, 99, 99, 0)])
     leader.settle()
     assert leader.changes_since(0, b"a", known_ts) == (known_ts, [])
+
+
+@pytest.mark.parametrize(
+    ("change", "seen"),
+    [("SET a new", ["new", None]), ("DEL a", [None, None]), ("RENAME a {a}other", [None, "old"])],
+)
+def test_a_script_that_locks_all_shards_sees_what_its_replica_lacks(world, monkeypatch, change, seen):
+    monkeypatch.setattr("makoredis.server.crossshard.fetching.RUNS_MAX", 0)
+    settled(world, "SET", "a", "old")
+    world.ask(3, change)
+    assert world.ask(1, ["EVAL", "return redis.call('MGET', 'a', '{a}other')", "2", "b", "c"]) == seen

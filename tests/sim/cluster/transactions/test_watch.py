@@ -222,3 +222,18 @@ def test_a_block_leaves_the_watch_of_another_client_exact():
     stays.say(*GUARDED)
     world.run(50)
     assert replies(stays)[-1] == ["OK"]
+
+
+def test_a_watch_counts_from_the_first_run_of_a_pipeline_whose_reply_was_lost():
+    world = World()
+    leader, here = world.leader(), world.follower()
+    client = Client(here, requests("WATCH k / GET k / INCR runs"))
+    world.cut((leader.id, here.id), is_noticed=False)
+    world.run(50)
+    assert world.ask(leader.id, "INCR k", "GET runs") == "1" and not replies(client)
+    world.cut((leader.id, here.id), (here.id, leader.id))
+    world.heal()
+    world.until(lambda: len(replies(client)) == 3)
+    client.say(*GUARDED)
+    world.until(lambda: len(replies(client)) == 6)
+    assert replies(client) == ["OK", None, 1, "OK", "QUEUED", None]
