@@ -110,7 +110,7 @@ def _load(run, what, load, since, until, keeps=None):
     if "faulty-loads" in run.plan:
         run.disturb(run.plan.rng(f"{what} {since}"), has_begun=lambda: "writing" in run.last_tool.errors())
         tool = load()
-        run.await_late_writes()
+        run.await_late_writes(after_failed_load=tool.status != 0)
     if tool is None or tool.status:
         tool = load()
     # A step during the first attempt can make the clock pass through the moment again, which is then refused.

@@ -37,6 +37,7 @@ from tests.swarm.remains import await_no_remains, check_repeats
 from tests.swarm.subscribers import Subscribers
 
 PATIENCE_SECONDS = 50
+_UNFINISHED_LOAD = b"is not finished; if it has stopped, run it again"
 SERVICE_SECONDS = 20
 """Beside one faulty node, a request through another one ends within this time on a busy machine."""
 SIMULATED_SERVICE_SECONDS = dict.fromkeys(OF_ONE_NODE, 6) | dict.fromkeys(("kill", "stop", "pause", "partition"), 4)
@@ -293,12 +294,16 @@ class Run:
 
     # -- a rest
 
-    def await_health(self):
+    def await_health(self, *, after_failed_load=False):
+        """Waits until all nodes are healthy. A failed load rightly degrades them until it is repeated."""
+
         def is_healthy():
             self.await_calm()
             for node in self.nodes():
                 self.last_refusal = health = ask(node, "HELLO 3", "DBSIZE", "MAKO HEALTH")
-                if health[b"verdict"] != b"healthy" and not self._may_be_unhealthy(health[b"reasons"]):
+                reasons = [each for each in health[b"reasons"] if not (after_failed_load and _UNFINISHED_LOAD in each)]
+                is_only_load = bool(health[b"reasons"]) and not reasons
+                if health[b"verdict"] != b"healthy" and not is_only_load and not self._may_be_unhealthy(reasons):
                     return False
             return True
 
@@ -312,8 +317,8 @@ class Run:
         is_lone = len(others) == 2 and others[-1].endswith((b"the cluster has 1", b"the cluster has 2"))
         return self.excuses.grant("unhealthy lone survivor") if is_lone else bool(reasons) and not others
 
-    def await_late_writes(self):
-        self.await_health()
+    def await_late_writes(self, *, after_failed_load=False):
+        self.await_health(after_failed_load=after_failed_load)
         self.driver.sleep(1.5 if "slow-link" in self.plan else 0.3)  # what a slow link still holds arrives
 
     def _rest(self):
