@@ -34,6 +34,7 @@ BOUNDED = {
     "RequestTable.latest": "window.IN_FLIGHT_MAX",
     "SameLibraries._done": "libraries.SAME_SECONDS",
     "Checkpoint.blob": "replica.COMMITTED_KEEP_US",
+    "ColdValues._probation": "cold_values.PROBATION_SHARE",
     "Freshness._floors": "the number of nodes",
     "Stats.errors": "counters.ERROR_CODES_MAX",
     "AclLog.entries": "acllog-max-len",
