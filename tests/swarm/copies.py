@@ -5,6 +5,8 @@ A copy that is taken in a storm is checked at the next rest, when the history up
 
 import json
 import re
+import shlex
+import subprocess
 from base64 import b64decode
 from contextlib import closing
 
@@ -83,7 +85,7 @@ def sync(run, rng):
 
 @COPIES.row(0.6, When.REST)
 def dump_file(run, rng):
-    """SAVE writes a right dump. One that is put back while the server is down is never overwritten."""
+    """SAVE writes a right dump. An older one that is put back refuses the start, and none is ever overwritten."""
     node, *others = run.nodes()
     if others or node.is_old:
         return False
@@ -94,10 +96,15 @@ def dump_file(run, rng):
     run.write_mark(rng)
     run.insist(lambda: ask(node, "SAVE"), "SAVE works")
     node.kill()
+    is_older = saved != path.read_bytes()  # the mark may have been evicted
     path.write_bytes(saved)
+    if is_older:
+        advice = re.search(r"To keep the data of makoredis, run `(.*?)`", output := node.refused_start())
+        assert advice, f"a start beside an older dump is not refused: {output}"
+        subprocess.run(shlex.split(advice[1]), check=True)
     node.start()
     run.insist(lambda: ask(node, "SAVE"), "SAVE works")
-    assert saved in [each.read_bytes() for each in node.home.glob("dump.rdb*")], "a dump that was put back is gone"
+    assert saved in [each.read_bytes() for each in node.home.glob("*dump.rdb*")], "a dump that was put back is gone"
     return True
 
 

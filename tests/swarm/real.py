@@ -169,6 +169,15 @@ class Node(Server):
                 lower = f"from makoredis.admin.start import serving; serving.WRITE_BUFFER_BYTES = {size}; " * bool(size)
                 self.process = start_forked(words, self.log_path, program=lower + MAKOREDIS)
 
+    def refused_start(self):
+        """Starts the node, and returns its output once it has ended or is ready."""
+        self.start()
+        self._may_end = True
+        while self.is_up and "ready on" not in self.output():
+            gevent.sleep(0.02)
+            self.look()
+        return self.output()
+
     def kill(self):
         process, self.process = self.process, None
         _kill(process)
