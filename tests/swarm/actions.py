@@ -301,6 +301,7 @@ def recover(run, rng):
     lost = [node for node in run.voters() if node is not survivor]
     if not lost:
         return False
+    run.await_no_moves()  # a recovery refuses a partial slot migration
     with disaster(run, rng, run.driver.lag_seconds):
         _leave_behind(run, rng, survivor)
         for node in lost:
@@ -318,6 +319,7 @@ def recover(run, rng):
 @ACTIONS.row(0.05, When.REST)
 def alone(run, rng):
     survivor = rng.choice(run.voters())
+    run.await_no_moves()  # `--alone` refuses a partial slot migration
     with disaster(run, rng, run.driver.lag_seconds):
         _leave_behind(run, rng, survivor)
         for node in run.nodes():

@@ -13,7 +13,7 @@ from contextlib import closing
 from makoredis.admin.archive.moments import moment_text, parse_moment
 from makoredis.admin.loader.backup_file import BackupFile
 from makoredis.data.rdb.file import Entry, read_file
-from tests.swarm.connection import Connection, ask, read_all, try_to_ask
+from tests.swarm.connection import Connection, ask, read_all
 from tests.swarm.contents import CATALOG, Contents, short
 from tests.swarm.events import Events, When
 from tests.swarm.model import Model
@@ -124,8 +124,8 @@ def _load(run, what, load, since, until, keeps=None):
     is_stepped = "was stepped" in tool.errors() and any("clock-step" in line for line in run.story[told:])
     if tool.status and not run.excuses.grant("moment in a clock step" if is_stepped else "refused load"):
         raise AssertionError(f"{what} fails: {tool.errors()}")
-    if tool.status and "faulty-loads" in run.plan:  # the first attempt may have left its mark
-        try_to_ask(run.any_node(run.plan.rng(f"{what} {since} abandoned")), "MAKO RESTORE ABANDON")
+    if tool.status:
+        run.abandon_load(run.plan.rng(f"{what} {since} abandoned"))
     contents = run.read_all()
     if tool.status == 0:
         run.history.check(what, contents, since, until, run.clients.families()[bool(keeps) :])
@@ -219,7 +219,7 @@ def restart_tool(run, rng):
 @COPIES.row(0.3, When.THROUGHOUT)
 def archive(run, rng):
     place, driver = run.driver.new_path("archive"), run.driver
-    service = _Service(run, rng, "makoctl", lambda node: [*node.address(), "archive", place])
+    run.archiver = service = _Service(run, rng, "makoctl", lambda node: [*node.address(), "archive", place])
 
     def periods():
         status = run.ctl(rng, "archive-status", place).json()
@@ -320,14 +320,18 @@ def redis_replica(run, rng):
     service.await_(lambda: ask(redis, f"REPLICAOF 127.0.0.1 {port}"), "Redis starts")
 
     def is_refused():
-        """A survivor that goes on alone is another cluster, which is copied only after a restart."""
-        return run.has_new_history and "restart this command" in service.tool.errors()
+        """A survivor that goes on alone is another cluster, whose data a replica gets only at an operator's request."""
+        return run.has_new_history and re.search("gets no data: .* another cluster", service.tool.errors())
 
     while True:
         yield
         _catch_up(run, rng, service, redis, "a Redis replica catches up", is_refused)
         if is_refused():
             service.restart()
+            service.await_(lambda: "REPLICAOF NO ONE" in service.tool.errors(), "a restart keeps the replica's copy")
+            ask(redis, "REPLICAOF NO ONE")
+            service.restart()  # its next refusal is a new one
+            ask(redis, f"REPLICAOF 127.0.0.1 {port}")
             _catch_up(run, rng, service, redis, "a Redis replica is copied again")
         if run.ctl(rng, "wait-replica", f"127.0.0.1:{redis.port}", seconds=30).status == 0:  # nothing was left out
             run.check_present("a Redis replica", read_all(redis, run.model.start_ms, is_redis=True), _fits_redis)

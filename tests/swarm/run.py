@@ -38,6 +38,7 @@ from tests.swarm.subscribers import Subscribers
 
 PATIENCE_SECONDS = 50
 _UNFINISHED_LOAD = b"is not finished; if it has stopped, run it again"
+_STALLED_ARCHIVE = b"has been stalled for"
 SERVICE_SECONDS = 20
 """Beside one faulty node, a request through another one ends within this time on a busy machine."""
 SIMULATED_SERVICE_SECONDS = dict.fromkeys(OF_ONE_NODE, 6) | dict.fromkeys(("kill", "stop", "pause", "partition"), 4)
@@ -72,7 +73,7 @@ class Run:
         """It is the `Run` of a second cluster, which has no clients of its own."""
         self.is_last_rest = self.has_wrong_clocks = self.has_new_history = self.has_busy_key = False
         self.long_victim, self.long_fault, self.last_refusal, self.last_tool = None, "", "", None
-        self.at_rest, self.services, self.files = [], [], defaultdict(list)
+        self.at_rest, self.services, self.files, self.archiver = [], [], defaultdict(list), None
         self._faults, self.aimed_at, self._followers = [], None, {}
         self._tasks, self._workloads = [], []
 
@@ -111,7 +112,7 @@ class Run:
         if "repeats" in self.plan:
             check_repeats(self)
         self._check_restart()
-        self.insist(lambda: not ask(self.any_node(self.rng), "HELLO 3", "MAKO HEALTH")[b"slots_migrating"], "moves end")
+        self.await_no_moves()
         if "aging" in self.plan:
             self._check_aging()
         if "chase" not in self.plan:
@@ -304,10 +305,36 @@ class Run:
                 reasons = [each for each in health[b"reasons"] if not (after_failed_load and _UNFINISHED_LOAD in each)]
                 is_only_load = bool(health[b"reasons"]) and not reasons
                 if health[b"verdict"] != b"healthy" and not is_only_load and not self._may_be_unhealthy(reasons):
+                    if any(_STALLED_ARCHIVE in each for each in reasons):
+                        self._attend_to_archive()
                     return False
             return True
 
         self.insist(is_healthy, "health returns")
+
+    def _attend_to_archive(self):
+        """Retires the archive of a lost history, or starts an archiver that has ended. Other stalls fail the run."""
+        if self.archiver not in self.services:
+            return
+        follower = self._followers["archive"]
+        if self.has_new_history and not follower.gi_running:
+            next(follower, None)
+        else:
+            self.archiver.keep_running()
+
+    def abandon_load(self, rng):
+        """Keeps what a failed load has copied, as health advises. Until then, its mark may hide the keys."""
+
+        def is_unmarked():
+            reasons = [each for node in self.nodes() for each in ask(node, "HELLO 3", "MAKO HEALTH")[b"reasons"]]
+            if is_marked := any(_UNFINISHED_LOAD in each for each in reasons):
+                self.ctl(rng, "each", "MAKO", "RESTORE", "ABANDON")
+            return not is_marked
+
+        self.insist(is_unmarked, "a failed load is abandoned")
+
+    def await_no_moves(self):
+        self.insist(lambda: not ask(self.any_node(self.rng), "HELLO 3", "MAKO HEALTH")[b"slots_migrating"], "moves end")
 
     def _may_be_unhealthy(self, reasons):
         others = [each for each in reasons if b"memory" not in each]
