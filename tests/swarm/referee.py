@@ -6,9 +6,10 @@ So commands that Redis lacks can come in between.
 
 import shutil
 import socket
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from types import SimpleNamespace
+from unittest.mock import patch
 
 from makobench.servers import start_redis
 from makoredis.commands.table import TABLE
@@ -36,6 +37,7 @@ LEFT_OUT = (
 """These depend on chance or on other keys, or differ between Redis 7.0 and later versions."""
 OF_THE_CLOCK = ("TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME")
 BYTES_MAX = 20_000
+_REAL_SOCKET = socket.socket
 
 
 @contextmanager
@@ -44,14 +46,15 @@ def refereed(history):
     if not shutil.which("redis-server"):
         yield
         return
-    with start_redis("memory") as deployment:
-        driver = SimpleNamespace(now=int, deadlines=None)
-        referee = Referee(SimpleNamespace(port=deployment.target.addresses[0][1], driver=driver))
-        with closing(referee.redis):
+    with ExitStack() as stack:
+        with patch.object(socket, "socket", _REAL_SOCKET):  # the compiled simulation replaces it for all modules
+            port = stack.enter_context(start_redis("memory")).target.addresses[0][1]
+            referee = Referee(SimpleNamespace(port=port, driver=SimpleNamespace(now=int, deadlines=None)))
+            stack.enter_context(closing(referee.redis))
             referee.ahead_ms = 1000 * int(referee.redis.ask("TIME")[0]) - history.model.start_ms
-            history.referee = referee
-            yield
-            history.referee = None
+        history.referee = referee
+        yield
+        history.referee = None
 
 
 class Referee:
