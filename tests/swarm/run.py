@@ -75,7 +75,7 @@ class Run:
         self.long_victim, self.long_fault, self.last_refusal, self.last_tool = None, "", "", None
         self.at_rest, self.services, self.files, self.archiver = [], [], defaultdict(list), None
         self._faults, self.aimed_at, self._followers = [], None, {}
-        self._tasks, self._workloads = [], []
+        self._tasks, self._workloads, self._fault_ends_at = [], [], inf
 
     def play(self):
         """Raises: AssertionError."""
@@ -256,6 +256,7 @@ class Run:
         if not self.load.is_on and rng.random() < 0.2:  # no client waits, and this outlasts the tools' timeouts
             seconds += 5
         self.story[-1] += f" for {seconds:.2f} s"
+        self._fault_ends_at = self.driver.now() + seconds
         return seconds
 
     def endure(self, rng):
@@ -279,7 +280,9 @@ class Run:
         others = [node for node in self.voters() if node is not self.long_victim]
         if self.long_victim in self.voters() and len(others) >= 2 and not self.plan.has("old-release", "durability"):
             reasons = ask(rng.choice(others), "HELLO 3", "MAKO HEALTH")[b"reasons"]
-            assert b"%d" % self.long_victim.id in b"".join(reasons), f"health does not name a faulty node: {reasons}"
+            is_named = b"%d" % self.long_victim.id in b"".join(reasons)
+            has_ended = self.driver.now() > self._fault_ends_at  # on a busy machine, the question can come late
+            assert is_named or has_ended, f"health does not name a faulty node: {reasons}"
 
     def check_time(self, connection):
         """Checks that commands see no time that is still to come, with which a lock would expire early."""
