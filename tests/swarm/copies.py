@@ -340,7 +340,9 @@ def redis_replica(run, rng):
 @COPIES.row(0.1, When.REST)
 def migrate(run, rng):
     entries = {name: entry for each in run.model.families.values() for name, entry in each.items()}
-    names = [name for name, entry in entries.items() if entry[0] in CORE_TYPES[:-1] and entry[2] is None][:20]
+    # Redis 7.0 restores neither the deadlines of fields, nor a stream's idempotent IDs and released entries.
+    kinds = CORE_TYPES[: -2 if "newer-options" in run.plan else -1]
+    names = [name for name, entry in entries.items() if entry[0] in kinds and entry[2] is None][:20]
     redis = run.driver.start_redis()
     for db, key in names:
         words = [b"MIGRATE", b"127.0.0.1", b"%d" % redis.port, key, b"%d" % db, b"30000", b"COPY", b"REPLACE"]
