@@ -81,19 +81,19 @@ def test_a_node_that_lags_behind_is_elected_and_learns_what_was_chosen() -> None
     assert bench.seats[3].applied_payloads == [b"%d" % number for number in range(20)]
 
 
-@pytest.mark.parametrize("candidate", [1, 2, 3])
-def test_the_value_of_the_highest_ballot_is_taken_not_the_longest_log(candidate: int) -> None:
-    bench = group(configuration(1, 2, 3, 4, 5))
-    low, high = BALLOT_NODES + 1, 2 * BALLOT_NODES + 2
-    with_log(bench, 1, [low] * 9, term=high)
-    with_log(bench, 2, [low, high], term=high)
-    with_log(bench, 3, [low], term=high)
-    bench.crash(4)
-    bench.crash(5)
-    elect(bench, candidate)
-    assert bench.log_of(candidate)[:2] == [(1, low), (2, high)]
-    bench.tick_all(3)
-    assert bench.log_of(1) == bench.log_of(3) == bench.log_of(2)
+def test_the_value_of_the_highest_ballot_is_taken_not_the_longest_log() -> None:
+    for candidate in (1, 2, 3):
+        bench = group(configuration(1, 2, 3, 4, 5))
+        low, high = BALLOT_NODES + 1, 2 * BALLOT_NODES + 2
+        with_log(bench, 1, [low] * 9, term=high)
+        with_log(bench, 2, [low, high], term=high)
+        with_log(bench, 3, [low], term=high)
+        bench.crash(4)
+        bench.crash(5)
+        elect(bench, candidate)
+        assert bench.log_of(candidate)[:2] == [(1, low), (2, high)]
+        bench.tick_all(3)
+        assert bench.log_of(1) == bench.log_of(3) == bench.log_of(2)
 
 
 @reaches("paxos: a candidate fetches a log in pieces")
