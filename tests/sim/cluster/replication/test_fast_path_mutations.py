@@ -51,12 +51,16 @@ def records_arrive_behind_the_prepare(story: Story) -> None:
     story.run(ROUND_TRIP_MS)
     story.first.crash()
     story.cut(*[(story.near.id, other.id) for other in story.others], is_noticed=False)
-    successor = story.successor()
+    successor, *voters = story.others
+    for each in (*voters, story.near):
+        each.group().core.state.election_timeout = 1000
     story.cut((successor.id, story.near.id), is_noticed=False)
+    assert story.successor() is successor
     story.until(lambda: all(each.group().applied_index >= index for each in story.others))
     story.cut(*[(successor.id, other.id) for other in story.others], is_noticed=False)
+    assert story.near.group().term < successor.group().term
     release()
-    story.run(ROUND_TRIP_MS)
+    story.run(3 * ROUND_TRIP_MS)  # the voters' disks may be busy
     story.near.crash()
     story.heal()
     story.run(2000)
