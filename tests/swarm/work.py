@@ -265,6 +265,17 @@ class _Site:
             self.world.run(10)
             visitor.close()
 
+    def _apply_earlier_writes(self, until_us: int) -> None:
+        """Runs until a time, by which all followers have applied the writes so far.
+
+        They wait for the idle shards, whose timer of one second could otherwise put that work into the next window.
+        """
+        self.world.run_until(until_us - 500 * MS)
+        shards = self.process.node.shards
+        shards.freshness.want(shards.knowledge.highest_ts)
+        self.world.run_until(until_us)
+        assert not any(each.node.shards.snapshot.waiting_count() for each in self.world.up())
+
     def _measure(self, case: Case, is_timed: bool, window_ms: int, lines_max: int) -> Counter[str]:
         client, requests, costs = _Client(self.process), case.requests(), Counter[str]()
         client.ask(commands_of(GREETINGS[case.greeting] or "PING"))
@@ -272,7 +283,7 @@ class _Site:
             later_us = self.world.clock.now + 10**6
             for pipeline in [_on_two_shards(PASTS.get(case.past, "PING")), *[requests] * PIPELINES_TO_RECOVER]:
                 client.ask(pipeline)
-            self.world.run_until(later_us)
+            self._apply_earlier_writes(later_us)
         coordinators = [each.node.shards.coordinator for each in self.world.up()]
         costs.subtract(reply=client.heard_bytes, attempts=sum(each.attempts for each in coordinators))
         with ExitStack() as stack:
