@@ -168,6 +168,8 @@ class Feed:
         """These are the source's encoded records of takeovers at `position`; None until the feed has met them."""
         self.default_user: list[bytes] | None = None
         """These are the rules of the source's default user at `position`; None until the feed has met them."""
+        self.cluster_ids: set[str] = set()
+        """These are the cluster's present and former ids, as of the last `check_cluster`."""
         self._report = report
         self._subscription = subscription
         self._name = subscription.consumer or f"~{secrets.token_hex(4)}"
@@ -304,6 +306,8 @@ class Feed:
         if self._nodes.seed.failure.startswith(OTHER_HISTORY):  # only the members of an earlier run have responded
             raise _other_cluster(self._nodes.seed.failure)
         self._history = next(iter(answers.values())).history
+        former_ids = (id for each in answers.values() for id in each.former_ids)
+        self.cluster_ids = {self._history.rpartition("/")[2], *former_ids}
         return self._history
 
     def check_member(self, wire: Wire) -> None:

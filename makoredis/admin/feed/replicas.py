@@ -115,7 +115,7 @@ class _Master:
     def __init__(
         self, address: Address, options: argparse.Namespace, scope: trio.CancelScope, first: Feed, history: str
     ) -> None:
-        self._id_prefix = ID_MARK + hashlib.sha256(history.rpartition("/")[2].encode()).hexdigest()[:12]
+        self._id_prefix = _id_prefix(history.rpartition("/")[2])
         self._last_feed = first
         """It tells a new feed which cluster to accept, and the members in case the first address has died."""
         self._place = address.place
@@ -214,7 +214,7 @@ class _Master:
         return b":%d" % (history.acknowledged + len(history.backlog))
 
     async def _replicate(self, link: _Link, id: str, offset: int) -> None:
-        if id.startswith(ID_MARK) and not id.startswith(self._id_prefix):
+        if id.startswith(ID_MARK) and not await self._is_own_copy(link, id):
             return await self._refuse_other_copy(link)
         known = self._histories.get(id)
         if known is not None and await _takes_over(known):
@@ -237,6 +237,15 @@ class _Master:
                 self._forget(history)
                 raise
             await self._stream(link, history)
+
+    async def _is_own_copy(self, link: _Link, id: str) -> bool:
+        """Returns whether a replication id names this cluster. A standalone node's id changes when it gets peers."""
+        if id.startswith(self._id_prefix):
+            return True
+        with closing(self._new_feed()) as feed:
+            feed.fall_back_on(self._last_feed)
+            await _with_keepalives(link, feed, feed.check_cluster)
+        return any(id.startswith(_id_prefix(each)) for each in feed.cluster_ids)
 
     async def _refuse_other_copy(self, link: _Link) -> None:
         """After this error code a Redis keeps its replication id. After most others it would try SYNC."""
@@ -361,6 +370,10 @@ async def _with_keepalives(link: _Link, feed: Feed, work: Callable[[], object]) 
         nursery.start_soon(keep_alive)
         await trio.to_thread.run_sync(work)
         done.set()
+
+
+def _id_prefix(cluster_id: str) -> str:
+    return ID_MARK + hashlib.sha256(cluster_id.encode()).hexdigest()[:12]
 
 
 def _offset(word: bytes) -> int:

@@ -22,6 +22,7 @@ from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import Wire, changed, field, record, wire_decoder, wire_encode
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet
+from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.net.messages import Advance, Holds
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.log_files import Range, read_rows
@@ -112,6 +113,8 @@ class Description(Wire):
     """The last `committed_ts` that was far ahead of the wall clock. An archiver may have been away at that time."""
     committed_ts: int | None = None
     """The highest timestamp that this node knows to be in a committed log."""
+    former_ids: list[str] = field(default_factory=list)
+    """If the cluster has grown from a standalone node, that node's history ended in one of these ids."""
 
 
 class ReadRequest(Wire):
@@ -358,7 +361,13 @@ class Archives:
         for_feeds = (node.levels.active, self._clock_ts(), known_facts(node.shards.knowledge) * request.wants_facts)
         known = node.shards.slots.set
         later = (wanted_ts, *for_feeds, node.shards.wall_us, self._ahead_ts, self._committed_ts())
-        return Description(history, node.settings.id, members, known, logs, led, recoveries, *later)
+        former_ids = self._former_ids() if request.hold is None else []
+        return Description(history, node.settings.id, members, known, logs, led, recoveries, *later, former_ids)
+
+    def _former_ids(self) -> list[str]:
+        """Returns the ids of the members' directories, unless `--alone` or a recovery may have dropped writes."""
+        notes = notes_of(self._node.metadata.core.status().configuration)
+        return [] if self._node.identity.lost() else [each.id for each in notes.directories.values()]
 
     def _clock_ts(self) -> int:
         shards = self._node.shards

@@ -20,7 +20,7 @@ from tests.cluster.archiving import ctl
 from tests.cluster.backups.test_archive_faults import ACCOUNTS, BALANCE, SETTINGS, Bank
 from tests.cluster.backups.test_backup import LIBRARY
 from tests.cluster.following import everything, makoctl, mark
-from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
+from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, Commands, wait_for
 from tests.cluster.proxy import Proxy
 from tests.cluster.security.test_least_rights import RULES, login
 from tests.compat.test_rdb_tool import real_server
@@ -415,3 +415,34 @@ def test_a_source_that_has_got_workers_is_still_copied(tmp_path, new_server):
             wait_for(lambda: "gets no data" in master.output() or replica.exists("only"), "it has decided")
             assert "gets no data" not in master.output()
             check_equal(replica, source)
+
+
+@LONG
+def test_a_replica_of_a_standalone_node_stays_with_the_cluster_that_it_grows_into(tmp_path):
+    with Commands(tmp_path) as commands, real_server(tmp_path) as replica:
+        first = commands.new().start().ready()
+        with serving(tmp_path, first) as master:
+            replica.replicaof("127.0.0.1", master.port)
+            check_equal(replica, first)
+            second, third = (commands.new().start("--join", first.address).ready() for _ in range(2))
+            wait_for(lambda: first.voters() == [1, 2, 3], "three voters")
+            catch_up(replica, second.client())
+
+        def is_copied_from(node):
+            value = wait_for(lambda: mark(node.client()), "it takes writes")
+            with serving(tmp_path, node) as restarted:
+                replica.replicaof("127.0.0.1", restarted.port)
+                wait_for(lambda: "gets no data" in restarted.output() or replica.get("mark") == value, "it has decided")
+                return replica.get("mark") == value
+
+        for node in (first, second, third):
+            node.kill()
+        first.start("--alone").ready()
+        assert not is_copied_from(first)
+        later = commands.new().start("--join", first.address).ready()
+        assert not is_copied_from(later)
+        first.kill()
+        later.kill()
+        for node in (second, third):
+            node.start()
+        assert is_copied_from(second.ready())
