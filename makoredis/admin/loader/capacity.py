@@ -63,8 +63,8 @@ class Capacity:
         """The slots of each."""
         replicas = [[as_dict(replica) for replica in shard["replicas"]] for shard in shards]
         holders = [{each["node"] for each in group if each["role"] != "witness"} for group in replicas]
-        self.followers = min((len(each) - 1 for each in holders), default=None)
-        """Of the shard that has the fewest."""
+        self.followers = min((max(len(each) - 1, 0) for each in holders), default=None)
+        """This is the count of the shard that has the fewest. A node that has just joined may list no replicas."""
         own = info_of(target.wire(), target)
         self.is_known = bool(own)
         """False if the user may not run INFO, so that no shortage is found."""

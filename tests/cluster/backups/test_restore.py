@@ -15,7 +15,7 @@ from makoredis.admin.from_redis import rdb_tool
 from makoredis.admin.from_redis.replay import Replay
 from makoredis.admin.loader import capacity, load, requests
 from makoredis.admin.loader.load import Load
-from makoredis.admin.loader.target import Target
+from makoredis.admin.loader.target import Target, as_dict
 from makoredis.data import blocks
 from makoredis.storage.space import DISK_FREE_BYTES_MIN
 from resp.replies import Error
@@ -319,6 +319,19 @@ def test_a_parameter_that_would_stop_the_target_is_left_out(node, file):
     client.config_set("min-replicas-to-write", 0)
     assert "min-replicas-to-write is left out" in restore(node, file, "--replace")["warnings"][0]
     assert client.set("writable", 1)
+
+
+def test_a_node_that_has_just_joined_and_lists_no_replicas_takes_a_restore(node, file, monkeypatch, look=Target.look):
+    def without_replicas(target, *words):
+        reply = look(target, *words)
+        for shard in as_dict(reply)["shards"] if words == (b"MAKO", b"STATUS") else ():
+            shard[shard.index("replicas") + 1] = []
+        return reply
+
+    node.client().mset(KEYS)
+    back_up(node, file)
+    monkeypatch.setattr(Target, "look", without_replicas)
+    assert restore(node, file, "--replace")["keys"] == len(KEYS)
 
 
 def test_the_exemptions_end_with_reset(node):
