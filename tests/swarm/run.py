@@ -303,6 +303,8 @@ class Run:
 
         def is_healthy():
             self.await_calm()
+            if "min-replicas-to-write" in self.plan and len(self.voters()) == 1:  # it rightly refuses all writes
+                ask(self.voters()[0], "CONFIG SET min-replicas-to-write 0")
             for node in self.nodes():
                 self.last_refusal = health = ask(node, "HELLO 3", "DBSIZE", "MAKO HEALTH")
                 reasons = [each for each in health[b"reasons"] if not (after_failed_load and _UNFINISHED_LOAD in each)]
@@ -355,8 +357,6 @@ class Run:
         self.tell("a rest")
         may_be_late = self._workloads or any(batch for batch, _ in self.clients.unsettled)
         self.await_late_writes() if may_be_late else self.await_health()
-        if "min-replicas-to-write" in self.plan and len(self.voters()) == 1:  # it rightly refuses all writes
-            self.insist(lambda: ask(self.voters()[0], "CONFIG SET min-replicas-to-write 0"), "a survivor takes writes")
         contents = self.read_all()
         while self._workloads:
             self._workloads.pop().settle(contents)
