@@ -240,7 +240,7 @@ class Node(Server):
         observer = {"id": 99, "port": free_series(), "observer": True}
         path = self.driver.new_path("stranger").with_suffix(".yml")
         path.write_text(yaml.safe_dump({"nodes": {"a": keys, "b": observer}, "disk_ballast_bytes": 0}))
-        stranger = self.driver.launch("makoredis", ["--config", path, "--node", "a"])
+        stranger = self.driver.launch("makoredis", ["--config", path, "--node", "a", "--found-with-majority"])
         yield
         stranger.kill()
         self._strangers -= 1
