@@ -13,6 +13,7 @@ from contextlib import closing
 from makoredis.admin.archive.moments import moment_text, parse_moment
 from makoredis.admin.loader.backup_file import BackupFile
 from makoredis.data.rdb.file import Entry, read_file
+from makoredis.storage.directory import read_identity
 from tests.swarm.connection import Connection, ask, read_all
 from tests.swarm.contents import CATALOG, Contents, short
 from tests.swarm.events import Events, When
@@ -318,10 +319,17 @@ def redis_replica(run, rng):
     words = ["serve-replicas", "--port", port, "--skip-unsupported"]
     service = _Service(run, rng, "makoctl", lambda node: [*node.address(), *words])
     service.await_(lambda: ask(redis, f"REPLICAOF 127.0.0.1 {port}"), "Redis starts")
+    first, *others = run.nodes()
+    standalone = read_identity(first.data) if "grow" in run.plan and not others else None
 
     def is_refused():
-        """A survivor that goes on alone is another cluster, whose data a replica gets only at an operator's request."""
-        return run.has_new_history and re.search("gets no data: .* another cluster", service.tool.errors())
+        """A survivor that goes on alone is another cluster, whose data a replica gets only at an operator's request.
+
+        So is a cluster that has grown from a standalone node, once a repair has replaced that node's directory.
+        """
+        is_replaced = standalone is not None and read_identity(first.data).directory_id != standalone.directory_id
+        is_other = run.has_new_history or is_replaced
+        return is_other and re.search("gets no data: .* another cluster", service.tool.errors())
 
     while True:
         yield
