@@ -40,7 +40,7 @@ PARTS = {
     "--ignore tests/cluster/upgrades --ignore tests/swarm/test_bounds.py",  # see `upgrade` and `bounds`
     **{f"chaos-{number}": f"{_PYTHON} -m tools.chaos --seconds 900" for number in range(1, 5)},
     "upgrade": f"{_PYTEST} tests/cluster/upgrades && {_PYTHON} -m tools.chaos upgrade --runs 5",
-    "bounds": f"{_PYTEST} tests/swarm/test_bounds.py",
+    "bounds": f"{_PYTEST} -n 2 tests/swarm/test_bounds.py",
     "costs": f"{_BUILD_OLD} && "
     f"{_PYTHON} -m makobench compare --big --row collections --beside {_OLD}/.venv/bin/makoredis",
     "scaling": f"{_BUILD_OLD} && {_PYTHON} -m tools.scaling {_OLD}",
