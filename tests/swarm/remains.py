@@ -37,7 +37,8 @@ BOUNDED = {
     "ColdValues._probation": "cold_values.PROBATION_SHARE",
     "Freshness._floors": "the number of nodes",
     "Stats.errors": "counters.ERROR_CODES_MAX",
-    "AclLog.entries": "acllog-max-len",
+    **dict.fromkeys(("AclLog.entries", "LogEntry.client"), "acllog-max-len"),
+    "HybridClock._placed": "clock.PLACED_MAX",
 }
 """These containers fill up to a limit that the storms do not reach. Each has the name of its limit."""
 KEPT_LOG = ("Log.entries", "Entry.payload")
