@@ -16,6 +16,7 @@ from makoredis.cluster.state.snapshots.receiver import RECEIVING_FILE
 from makoredis.storage.layout import key_shard, log_key
 from makoredis.txn.dedup.table import RequestTable
 from tests.swarm.connection import ask
+from tests.swarm.faults import HOUR_MS
 
 STORMS = 2
 """This many storms lie between two counts."""
@@ -130,9 +131,22 @@ def check_repeats(run: Any) -> None:
         run.driver.sleep(1)  # the followers apply the flush before their checkpoints
         for node in run.nodes():
             run.insist(lambda node=node: ask(node, "BGREWRITEAOF"), "a checkpoint begins")
-        run.driver.sleep(QUIET_SECONDS)
+        _keep_quiet(run)
         counts.append(sum((holdings(node.process) for node in run.nodes()), Counter()))
     assert not found, f"something grows with every storm: {found}"
+
+
+def _keep_quiet(run: Any) -> None:
+    """Lets `QUIET_SECONDS` pass in timestamps too, which stand still until a clock that was ahead has caught up."""
+    stepped = run.nodes() if "clock-step" in run.plan else []
+    if stepped:
+        run.tell("clock-step of all nodes, beyond their timestamps")
+        run.has_wrong_clocks = True
+    for node in stepped:
+        node.set_clock(HOUR_MS)
+    run.driver.sleep(QUIET_SECONDS)
+    for node in stepped:
+        node.set_clock(0)
 
 
 def rising(counts: list[Counter[str]]) -> dict[str, list[int]]:
