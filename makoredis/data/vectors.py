@@ -49,7 +49,8 @@ def projection_matrix(input_dimension: int, dimension: int) -> bytes:
     rows, columns = np.arange(dimension, dtype=np.uint16), np.arange(input_dimension, dtype=np.uint16)
     is_negative = np.bitwise_count(rows[:, None] & columns) & 1
     scale = np.float32(input_dimension**-0.5)
-    return np.where(is_negative, -scale, scale).astype("<f4").tobytes()
+    matrix: bytes = np.where(is_negative, -scale, scale).astype("<f4").tobytes()
+    return matrix
 
 
 def project(vector: Floats, dimension: int) -> Floats:

@@ -72,7 +72,7 @@ class Texts:
         return Texts(self.texts, self.array[places])
 
     def ranks(self) -> Floats:
-        ranks = np.full(len(self.texts) + 1, np.nan)
+        ranks: Floats = np.full(len(self.texts) + 1, np.nan)
         ranks[sorted(range(len(self.texts)), key=self.texts.__getitem__)] = np.arange(len(self.texts))
         return ranks[self.array]
 

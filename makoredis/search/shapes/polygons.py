@@ -177,7 +177,7 @@ def fault(rings: Sequence[Coordinates], written: Sequence[Coordinates]) -> str:
 def _spikes(ring: Coordinates) -> NDArray[np.intp]:
     """At which points a ring turns back on itself."""
     numbers = 1 + np.flatnonzero((ring[1:] != ring[:-1]).any(axis=1))  # without those that are there twice
-    ways = np.diff(ring[[0, *numbers, numbers[0]]], axis=0)
+    ways = np.diff(ring[np.concatenate(([0], numbers, numbers[:1]))], axis=0)
     way, next_way = ways[:-1], ways[1:]
     turns = way[:, 0] * next_way[:, 1] - way[:, 1] * next_way[:, 0]
     is_back = (np.abs(turns) <= _TOLERANCE * np.abs(ring).max() ** 2) & ((way * next_way).sum(axis=1) < 0)

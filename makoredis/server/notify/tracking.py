@@ -13,6 +13,7 @@ first and the last of them are remembered: a change between the two is told, and
 from collections import Counter, OrderedDict, deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
+from typing import cast
 
 from makoredis.cluster.jobs import Steps
 from makoredis.cluster.net.feed_messages import Change
@@ -265,7 +266,7 @@ class TrackingTable:
     def concerns(self, change: Change) -> bool:
         """Whether a client may hold something that a transaction has changed."""
         keys = change.keys
-        if None in keys or not self.keys.keys().isdisjoint(keys):
+        if None in keys or not self.keys.keys().isdisjoint(cast("list[bytes]", keys)):
             return True
         return bool(self.prefixes) and any(key is not None and self._prefixes_of(key) for key in keys)
 
