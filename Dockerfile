@@ -11,11 +11,11 @@
 #
 # * a password, as above, or (preferred) in the configuration file: `parameters: {requirepass: …}`;
 # * `--protected-mode no`, if the network that the port is published to is trusted.
-FROM python:3.12 AS build
+FROM python:3.14 AS build
 COPY . /src
 RUN MAKOREDIS_REQUIRE_COMPILED=1 pip wheel --wheel-dir /wheels '/src[archive]'
 
-FROM python:3.12-slim
+FROM python:3.14-slim
 
 RUN --mount=from=build,source=/wheels,target=/wheels \
     pip install --no-cache-dir --no-index /wheels/* \

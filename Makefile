@@ -1,6 +1,6 @@
 # Everything that people do with makoredis by hand; `make help` lists it.
 #
-# `make setup` creates .venv once, from the fastest Python on the PATH (PYTHON= for another), and installs makoredis there
+# `make setup` creates .venv once, from the fastest Python 3.14 on the PATH (PYTHON= for another), and installs makoredis there
 # with its hot modules compiled (setup.py); `make run` serves from the sources until that build exists (tools/build.py).
 # Stamp files remember what is installed, so it costs nothing until something changes.
 

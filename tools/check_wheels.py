@@ -6,13 +6,12 @@ It downloads the wheels of all dependencies and build requirements, so it needs 
 import subprocess
 import sys
 import tempfile
-from itertools import product
 
 from packaging.requirements import Requirement
 
 from tools.requirements import requirements
 
-PLATFORMS = list(product(("3.11", "3.12", "3.13", "3.14"), ("x86_64", "aarch64")))
+PLATFORMS = [("3.14", "x86_64"), ("3.14", "aarch64")]
 GLIBC_MINORS = range(17, 29)
 """Up to 2.28: Debian 10 and RHEL 8."""
 

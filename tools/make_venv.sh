@@ -1,16 +1,18 @@
 #!/bin/sh
 # Makes a virtual environment with pip from the fastest interpreter on the PATH: tools/make_venv.sh DIRECTORY
 #
-# How CPython was built matters more to makoredis than which version it is: without profile-guided optimisation, as
-# version managers build it by default, everything takes 1.3 to 1.6 times as long. Set PYTHON to choose by hand.
+# It takes the version in .python-version, which is the newest for which every dependency has a wheel.
+# How CPython was built matters: without profile-guided optimisation, as version managers build it by default,
+# everything takes 1.3 to 1.6 times as long. Set PYTHON to choose by hand, also a newer version.
 # An interpreter for which plyvel cannot be installed is passed over. An existing environment is kept.
 set -eu
 directory=$1
+read -r version <"${0%/*}/../.python-version"
 
-# Prints what a fixed piece of work takes, in microseconds. Fails below 3.11, and without the venv module.
+# Prints what a fixed piece of work takes, in microseconds. Fails below 3.14, and without the venv module.
 probe='
 import sys, time, venv
-assert sys.version_info >= (3, 11)
+assert sys.version_info >= (3, 14)
 def work():
     table, found, started = {}, [], time.perf_counter()
     for number in range(40000):
@@ -40,16 +42,14 @@ fail() {
     echo "makoredis needs $1" >&2
     exit 1
 }
-needs_python="Python 3.11 or newer with the venv module (Debian: apt-get install python3-venv)"
+needs_python="python$version with the venv module on the PATH, or PYTHON= with a newer one (docs/install.md)"
 needs_leveldb="LevelDB's headers and a C++ compiler here, to build plyvel (Debian: apt-get install libleveldb-dev g++ python3-dev)"
 
 # The usable interpreters on the PATH, one a line.
 candidates() (
     IFS=:
     for folder in $PATH; do
-        for name in python3.11 python3.12 python3.13 python3.14 python3; do
-            if "$folder/$name" -c "$probe" >/dev/null 2>&1; then echo "$folder/$name"; fi
-        done
+        if "$folder/python$version" -c "$probe" >/dev/null 2>&1; then echo "$folder/python$version"; fi
     done | sort -u
 )
 
@@ -64,6 +64,7 @@ ranked() {
 }
 
 if [ -x "$directory/bin/python" ]; then
+    "$directory/bin/python" -c "$probe" >/dev/null 2>&1 || fail "Python $version or newer; remove $directory, which has an older one"
     can_have_plyvel "$directory/bin/python" || fail "$needs_leveldb; or remove $directory to try other interpreters"
     exit 0
 fi

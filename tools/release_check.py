@@ -30,7 +30,9 @@ _CHECKED = f"PYTHONMALLOC=debug {_PYTHON}"
 """This allocator ends the process when compiled code writes outside an object."""
 _PYTEST = f"{_PYTHON} -m pytest -m 'long or not long'"
 _OLD = f"build/release-check/{LAST_RELEASE}"
-_BUILD_OLD = f"mkdir -p {_OLD} && git archive {LAST_RELEASE} | tar -x -C {_OLD} && make -C {_OLD} setup"
+_BUILD_OLD = (
+    f"mkdir -p {_OLD} && git archive {LAST_RELEASE} | tar -x -C {_OLD} && make -C {_OLD} setup PYTHON={_PYTHON}"
+)
 PARTS = {
     "mutations": f"{_PYTEST} tests/sim tests/swarm tests/unit -k 'mutation or is_noticed or begins_again'",
     **{f"sim-{number}": f"{_CHECKED} -m tests.sim --kind swarm --jobs 1 --minutes 15" for number in range(1, 4)},

@@ -4,7 +4,6 @@ import contextlib
 import os
 import resource
 import socket
-import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
@@ -355,12 +354,12 @@ def test_a_message_of_lists_within_lists_is_refused() -> None:
     fields = msgspec.msgpack.decode(HELLO)
     one_more = b"\xdc" + (len(fields) + 1).to_bytes(2)
     # Python 3.14 recurses until the stack is full, which takes more than a stranger may send.
-    before, depth = (encode_command([HELLO]), 1_000_000) if sys.version_info >= (3, 14) else (b"", 10_000)
+    before, depth = encode_command([HELLO]), 1_000_000
     nested = one_more + b"".join(map(msgspec.msgpack.encode, fields)) + b"\x91" * depth + b"\x01"
     data, expected = before + encode_command([nested]), ["refused a peer: its message is nested too deeply"]
     with called(*(data[at : at + 16_000] for at in range(0, len(data), 16_000))) as (transport, said):
         assert transport.callers.by_fd == {}
-        assert said == (["node 2 has called", *expected, "node 2 has gone"] if before else expected)
+        assert said == ["node 2 has called", *expected, "node 2 has gone"]
 
 
 def test_callers_that_say_nothing_are_hung_up_on_when_more_come() -> None:

@@ -28,54 +28,72 @@ elif sys.argv[2] != "import ensurepip":
 
 
 def make_venv(
-    folder: Path, minors: list[int], machine: str, *, has_headers: bool, chosen: str = ""
+    folder: Path, paths: list[str], machine: str, *, has_headers: bool, chosen: str = ""
 ) -> tuple[list[str], str | None]:
-    """The lines of errors, and the interpreter that made the environment."""
+    """Returns the lines of errors, and which of the interpreters, such as `a/python3.14`, made the environment."""
     for program in ("sort", "sed", "rm"):
         (folder / program).symlink_to(shutil.which(program))
-    for minor in minors:
-        path = folder / (f"python3.{minor}" if minor < 15 else "python3")
-        path.write_text(INTERPRETER.format(python=sys.executable, version=(3, minor), machine=machine))
-        path.chmod(0o755)
-    environment = {"PATH": str(folder), "CXX": shutil.which("true" if has_headers else "false"), "PYTHON": chosen}
+    for path in paths:
+        write_interpreter(folder / path, int(path.rpartition(".")[2]), machine)
+    search_path = ":".join([str(folder), *(str((folder / path).parent) for path in paths)])
+    environment = {"PATH": search_path, "CXX": shutil.which("true" if has_headers else "false"), "PYTHON": chosen}
     command = ["/bin/sh", ROOT / "tools/make_venv.sh", folder / "venv"]
     done = subprocess.run(command, env=environment, capture_output=True, text=True)
-    maker = None if done.returncode else Path((folder / "venv/made-by").read_text()).name
+    maker = None if done.returncode else str(Path((folder / "venv/made-by").read_text()).relative_to(folder))
     return done.stderr.splitlines(), maker
 
 
-def test_an_interpreter_without_a_wheel_is_passed_over(tmp_path: Path) -> None:
-    assert make_venv(tmp_path, [12, 15], "x86_64", has_headers=False) == ([], "python3.12")
+def write_interpreter(path: Path, minor: int, machine: str) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(INTERPRETER.format(python=sys.executable, version=(3, minor), machine=machine))
+    path.chmod(0o755)
+
+
+@pytest.mark.parametrize("has_headers", [False, True])
+def test_other_versions_are_passed_over(tmp_path: Path, has_headers: bool) -> None:
+    paths = ["python3.13", "python3.14", "python3.15"]
+    assert make_venv(tmp_path, paths, "x86_64", has_headers=has_headers) == ([], "python3.14")
 
 
 def test_a_moment_of_load_does_not_select_the_slower_interpreter(tmp_path: Path) -> None:
-    (tmp_path / "python3.11.times").write_text("5500")
-    (tmp_path / "python3.12.times").write_text("7200 7300 4000")
-    assert make_venv(tmp_path, [11, 12], "x86_64", has_headers=False) == ([], "python3.12")
+    for name, times in (("a", "5500"), ("b", "7200 7300 4000")):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "python3.14.times").write_text(times)
+    assert make_venv(tmp_path, ["a/python3.14", "b/python3.14"], "x86_64", has_headers=False) == ([], "b/python3.14")
 
 
-@pytest.mark.parametrize(("minor", "machine"), [(14, "x86_64"), (11, "aarch64")])
-def test_with_a_wheel_no_headers_are_needed(tmp_path: Path, minor: int, machine: str) -> None:
-    assert make_venv(tmp_path, [minor], machine, has_headers=False) == ([], f"python3.{minor}")
-
-
-def test_with_headers_no_wheel_is_needed(tmp_path: Path) -> None:
-    assert make_venv(tmp_path, [12], "riscv64", has_headers=True) == ([], "python3.12")
+@pytest.mark.parametrize("machine", ["x86_64", "aarch64"])
+def test_with_a_wheel_no_headers_are_needed(tmp_path: Path, machine: str) -> None:
+    assert make_venv(tmp_path, ["python3.14"], machine, has_headers=False) == ([], "python3.14")
 
 
 @pytest.mark.parametrize(
-    ("minors", "machine", "chosen", "package"),
+    ("path", "machine", "chosen"), [("python3.14", "riscv64", ""), ("python3.15", "x86_64", "python3.15")]
+)
+def test_with_headers_no_wheel_is_needed(tmp_path: Path, path: str, machine: str, chosen: str) -> None:
+    assert make_venv(tmp_path, [path], machine, has_headers=True, chosen=chosen) == ([], path)
+
+
+@pytest.mark.parametrize(
+    ("paths", "machine", "chosen", "needed"),
     [
-        ([15], "x86_64", "", "libleveldb-dev"),
-        ([11, 12], "riscv64", "", "libleveldb-dev"),
-        ([12, 15], "x86_64", "python3", "libleveldb-dev"),
-        ([10], "x86_64", "", "python3-venv"),
-        ([10, 12], "x86_64", "python3.10", "python3-venv"),
+        (["python3.15"], "x86_64", "", "python3.14"),
+        (["python3.14"], "riscv64", "", "libleveldb-dev"),
+        (["python3.14", "python3.15"], "x86_64", "python3.15", "libleveldb-dev"),
+        (["python3.13"], "x86_64", "", "python3.14"),
+        (["python3.13", "python3.14"], "x86_64", "python3.13", "python3.14"),
     ],
 )
 def test_one_line_says_what_to_install(
-    tmp_path: Path, minors: list[int], machine: str, chosen: str, package: str
+    tmp_path: Path, paths: list[str], machine: str, chosen: str, needed: str
 ) -> None:
-    (line,), maker = make_venv(tmp_path, minors, machine, has_headers=False, chosen=chosen)
-    assert package in line and maker is None
+    (line,), maker = make_venv(tmp_path, paths, machine, has_headers=False, chosen=chosen)
+    assert needed in line and maker is None
     assert not (tmp_path / "venv").exists()
+
+
+def test_an_environment_with_an_older_python_is_refused_and_kept(tmp_path: Path) -> None:
+    write_interpreter(tmp_path / "venv/bin/python", 11, "x86_64")
+    (line,), _ = make_venv(tmp_path, ["python3.14"], "x86_64", has_headers=False)
+    assert f"remove {tmp_path / 'venv'}" in line
+    assert (tmp_path / "venv/bin/python").exists()
