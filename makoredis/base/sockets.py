@@ -14,6 +14,8 @@ UNREAD: Final = 0x541B
 UNACKNOWLEDGED: Final = 0x5411
 UNSENT: Final = 0x894B
 """These are SIOCINQ, SIOCOUTQ and SIOCOUTQNSD, for `queued_bytes`."""
+TCP_NOTSENT_LOWAT: Final = 25
+"""This is Linux's number of the option, whose name conda's `socket` lacks."""
 _read: Final = os.read
 _write: Final = os.write
 

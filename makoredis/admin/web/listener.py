@@ -18,6 +18,7 @@ from makoredis.admin.web.recorder import Recorder
 from makoredis.admin.web.session import CommandError, Sessions
 from makoredis.admin.web.tasks import Channel, Slots, Task, Tasks
 from makoredis.base.addresses import address_text
+from makoredis.base.sockets import TCP_NOTSENT_LOWAT
 from makoredis.base.tls import READABLE, Handshakes
 from makoredis.base.uptime import uptime_seconds
 from makoredis.cluster.jobs import Jobs, Steps
@@ -118,7 +119,7 @@ class Web:
         for listener in self._listeners:
             listener.setblocking(False)
             listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # connections inherit both
-            listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, WRITE_BYTES)
+            listener.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, WRITE_BYTES)
         self._listen()
         self._loading.start(self._tasks.tick)
 

@@ -23,7 +23,7 @@ from makoredis.base.addresses import address_text, family_of
 from makoredis.base.ids import NodeId
 from makoredis.base.levels import PEER_PROOF
 from makoredis.base.record import changed
-from makoredis.base.sockets import bare_fd, send
+from makoredis.base.sockets import TCP_NOTSENT_LOWAT, bare_fd, send
 from makoredis.base.tls import READABLE, RECORD_BYTES_MAX, WRITABLE, Greetings, Poller, Tls
 from makoredis.cluster.net.batch_messages import Submit
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES, PIECE_BYTES, Bytes, Lanes
@@ -69,8 +69,6 @@ CLOCK_SECONDS = 5.0
 """Between two words on this node's clock to its peers."""
 SILENT_SECONDS_MAX = 3 * CLOCK_SECONDS
 """Clients are told that a peer is down after this long without a word, as after Redis's `cluster-node-timeout`."""
-_TCP_NOTSENT_LOWAT: Final = 25
-"""This is Linux's number of the option, whose name conda's `socket` lacks."""
 
 
 class _Link:
@@ -716,7 +714,7 @@ class Transport:
 def _keep_short(sock: socket.socket, size: int) -> None:
     """How much the system takes of a connection beyond what it is sending; 0: as much as ever. Others wait for that."""
     with suppress(OSError):  # it has ended, which the next event tells
-        sock.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, size)
+        sock.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, size)
 
 
 def is_cut(sock: socket.socket) -> bool:
