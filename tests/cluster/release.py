@@ -4,6 +4,7 @@ import os
 import subprocess
 import sys
 from functools import cache
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -34,6 +35,8 @@ def extract_release(folder: Path, commit: str = RELEASE) -> Path:
         give_up = pytest.fail if os.environ.get("CI") else pytest.skip
         give_up(f"the release is not in the git history (git fetch --unshallow): {archive.stderr.decode()}")
     subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
+    if commit in (RELEASE, SECOND_RELEASE) and not find_spec("plyvel"):  # these two do not know its fork
+        (folder / "plyvel.py").write_text("from plyvel_next import *\n")
     return folder
 
 

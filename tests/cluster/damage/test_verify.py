@@ -3,10 +3,10 @@
 import json
 import signal
 
-import plyvel
 import pytest
 
 from makoredis.admin.ctl.makoctl import main
+from makoredis.storage.leveldb import binding
 from tests.cluster.every_type import write_round
 from tests.cluster.processes import Cluster, wait_for
 from tests.forked_process import pause
@@ -38,7 +38,7 @@ def test_every_type_is_equal_after_replicas_have_restarted_at_different_moments(
 def delete_row(node, key):
     """Deletes the row of a key that is too large for a block, as a fault of the checkpoint would."""
     (folder,) = {path.parent for path in node.data.rglob("CURRENT")}
-    with plyvel.DB(str(folder)) as store:
+    with binding().DB(str(folder)) as store:
         (row,) = [row for row, _ in store.iterator(prefix=b"s") if row.endswith(key)]
         store.delete(row)
 

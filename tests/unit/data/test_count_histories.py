@@ -178,7 +178,7 @@ def allocated_by(work):
         work()
         decode(OTHER_NAMES)  # the decoder's cache of fixed size would keep the names of deleted members
         gc.collect()
-        sys._clear_type_cache()
+        sys._clear_internal_caches()
         traces = tracemalloc.take_snapshot().traces
         return sum(-(-trace.size // 16) * 16 for trace in traces if trace.traceback[0].filename != __file__)
     finally:
