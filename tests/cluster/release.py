@@ -4,7 +4,6 @@ import os
 import subprocess
 import sys
 from functools import cache
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +22,13 @@ EIGHTH_RELEASE = "a6562153f3c9bd0bf2180bc278ef0cc67bc4e41d"
 NINTH_RELEASE = "7004ffed05b6d60398ae72adcd7072361981216d"
 TENTH_RELEASE = "73eeed7040aebc7411b2639b56c61c276a90a675"
 LAST_RELEASE = TENTH_RELEASE
+_FOR_THE_FIRST_RELEASES = """
+import importlib.util, socket, sys
+socket.TCP_NOTSENT_LOWAT = 25
+if not importlib.util.find_spec("plyvel"):
+    sys.modules["plyvel"] = importlib.import_module("plyvel_next")
+"""
+"""The first two releases know no fork of plyvel, and use a name that conda's `socket` lacks."""
 
 
 @cache
@@ -35,8 +41,8 @@ def extract_release(folder: Path, commit: str = RELEASE) -> Path:
         give_up = pytest.fail if os.environ.get("CI") else pytest.skip
         give_up(f"the release is not in the git history (git fetch --unshallow): {archive.stderr.decode()}")
     subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
-    if commit in (RELEASE, SECOND_RELEASE) and not find_spec("plyvel"):  # these two do not know its fork
-        (folder / "plyvel.py").write_text("from plyvel_next import *\n")
+    if commit in (RELEASE, SECOND_RELEASE):
+        (folder / "sitecustomize.py").write_text(_FOR_THE_FIRST_RELEASES)
     return folder
 
 
