@@ -2,10 +2,12 @@
 
 import json
 import signal
+import time
 
 import pytest
 
 from makoredis.admin.ctl.makoctl import main
+from makoredis.cluster.membership.connectivity import CONFIRM_SECONDS
 from makoredis.storage.leveldb import binding
 from tests.cluster.every_type import write_round
 from tests.cluster.processes import Cluster, wait_for
@@ -81,6 +83,7 @@ def test_the_operator_chooses_a_node_when_only_the_leader_has_a_list(tmp_path, c
             follower.stop()
             delete_row(follower, b"list")
             cluster.start(follower)
+            time.sleep(CONFIRM_SECONDS)  # two restarts without a pause look like one cut link, which moves the leader
         assert cluster.leader() is leader and leader.client().lpop("list") == elements[0]
         wait_for(lambda: all(node.info("mako")["damaged_keys"] for node in cluster.followers(leader)), "marks")
         assert "no majority decides this" in verify(leader, capsys, status=1)
