@@ -250,12 +250,12 @@ store.close()
 
 
 @pytest.mark.parametrize("fault", ["os.kill(os.getpid(), 7)", "view = mmap.mmap(fd, 1); os.ftruncate(fd, 0); view[0]"])
-def test_any_other_bus_error_still_ends_the_process(fault):
+def test_any_other_bus_error_still_ends_the_process(fault, tmp_path):
     source = f"""
 import mmap, os
 from makoredis.storage.bad_sectors import zero_unreadable_pages
 zero_unreadable_pages()
-os.write(fd := os.memfd_create("other"), b"x")
+os.write(fd := os.open({str(tmp_path / "other")!r}, os.O_RDWR | os.O_CREAT), b"x")
 {fault}
 """
     assert subprocess.run([sys.executable, "-c", source], timeout=60).returncode == -signal.SIGBUS

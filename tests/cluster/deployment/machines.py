@@ -11,12 +11,15 @@ import shutil
 import signal
 import subprocess
 import sys
+import sysconfig
 from pathlib import Path
 
 from tests.cluster.namespaces import Network
 from tests.cluster.processes import ROOT, WAIT_SECONDS
 
 UID = 64_123
+_PYTHON = f"PYTHONPATH={ROOT}:{sysconfig.get_path('platlib')} exec {Path(sys.executable).resolve()}"
+"""A virtual environment may link to its interpreter through a home directory, which the units' users cannot enter."""
 _RESTRICTIONS = {"NoNewPrivileges": "yes", "PrivateTmp": "yes", "ProtectHome": "yes", "ProtectSystem": "strict"}
 _PLAYED = {"ExecStart", "User", "EnvironmentFile", "LoadCredential", "StateDirectory", "WorkingDirectory"}
 _HARMLESS = re.compile(r"Type|Timeout\w+|Restart\w*|LimitNOFILE|StateDirectoryMode|ReadWritePaths")
@@ -49,7 +52,7 @@ class Machine:
         (etc / "hosts").write_text("".join(f"{address} {host}\n" for host, address in hosts.items()))
         shutil.copy("/etc/ld.so.cache", etc)
         for program, module in (("makoredis", "makoredis"), ("makoctl", "makoredis.admin.makoctl")):
-            _script(programs / program, f'PYTHONPATH={ROOT} exec {sys.executable} -m {module} "$@"')
+            _script(programs / program, f'{_PYTHON} -m {module} "$@"')
         _script(programs / "systemctl", _SYSTEMCTL)
         _script(programs / "ssh", f'[ "$1" = -- ]\nexec "{folder}/${{2#*@}}/enter" sh -c "$3"')
         binds = "; ".join(f"mount --bind {self.root}/{each} /{each}" for each in ("etc", "var/lib", "usr/local/bin"))
