@@ -31,8 +31,11 @@ _CHECKED = f"PYTHONMALLOC=debug {_PYTHON}"
 _PYTEST = f"{_PYTHON} -m pytest -m 'long or not long'"
 _OLD = f"build/release-check/{LAST_RELEASE}"
 _BUILD_OLD = (
-    f"mkdir -p {_OLD} && git archive {LAST_RELEASE} | tar -x -C {_OLD} && make -C {_OLD} setup PYTHON={_PYTHON}"
+    f"test -e {_OLD}/.venv/.ready || {{ mkdir -p {_OLD} && git archive {LAST_RELEASE} | tar -x -C {_OLD} && "
+    f"""sed -i '/^strict = true/a disable_error_code = ["index", "arg-type"]' {_OLD}/pyproject.toml && """
+    f"MAKOREDIS_REQUIRE_COMPILED=1 make -C {_OLD} setup PYTHON={_PYTHON}; }}"
 )
+"""The last release is compiled for the same Python. Newer stubs reject two of its lines, which would prevent that."""
 PARTS = {
     "mutations": f"{_PYTEST} tests/sim tests/swarm tests/unit -k 'mutation or is_noticed or begins_again'",
     **{f"sim-{number}": f"{_CHECKED} -m tests.sim --kind swarm --jobs 1 --minutes 15" for number in range(1, 4)},
