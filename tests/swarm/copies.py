@@ -415,6 +415,8 @@ def standby(run, rng):
             _end_hold(run, rng, tool)
         if is_refused:
             break
+        if at is node:
+            _give_up_standby(run, rng)
     for each in site.nodes():
         each.retire()
     run.await_health()
@@ -424,6 +426,14 @@ def _end_hold(run, rng, tool):
     """Follows the advice of a promotion. Until then the source keeps logs for the standby, also of removed shards."""
     if advice := re.search(r"`makoctl (each MAKO ARCHIVE FORGET \S+)`", tool.json().get("text", "")):
         run.insist(lambda: run.ctl(rng, *advice[1].split()).status == 0, "the source forgets a promoted standby")
+
+
+def _give_up_standby(run, rng):
+    """Ends the hold with which a standby could resume after the switch back. It keeps the logs of moved replicas."""
+    status = run.insist(lambda: (tool := run.ctl(rng, "status")).status == 0 and tool.json(), "the status is shown")
+    for name in [each["name"] for each in status["consumers"] if each["name"].startswith("standby-")]:
+        words = ["each", "MAKO", "ARCHIVE", "FORGET", name]
+        run.insist(lambda words=words: run.ctl(rng, *words).status == 0, "the source forgets a retired standby")
 
 
 def _change_role(run, rng, node, words):
