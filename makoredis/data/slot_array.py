@@ -339,8 +339,8 @@ class SlotArray:
         self.used_count -= 1
         if not self._is_dense:
             at = self._place(number)
-            del self._numbers[at]
-            del self._slots[at]
+            self._numbers.pop(at)
+            self._slots.pop(at)
             return
         self._slots[number] = NO_KEYS
         if self.used_count < DENSE_FROM // 2 and not self._stays_dense:

@@ -189,7 +189,7 @@ class PageTable:
         self._put(number, slot, at + 1, EMPTY)
         end = _START_BYTES * (at + 1)
         slot.starts = slot.starts[:end] + slot.starts[end + _START_BYTES :]
-        del slot.pages[at + 1]
+        slot.pages.pop(at + 1)
 
     # -- by slot
 

@@ -455,7 +455,7 @@ class List:
             whole = joined(pieces[at - 1], pieces[at])
             if whole is not None:
                 pieces[at - 1] = whole
-                del pieces[at]
+                pieces.pop(at)
             at -= 1
         self._replace(number, number + 1, pieces)
 

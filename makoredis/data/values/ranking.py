@@ -156,10 +156,10 @@ class Ranking:
     def _drop(self, at: int) -> None:
         """Removes an empty block, unless it is the only one."""
         del self._last_scores[at]
-        del self._last_members[at]
+        self._last_members.pop(at)
         if self._last_scores:
-            del self._scores[at]
-            del self._members[at]
+            self._scores.pop(at)
+            self._members.pop(at)
         if len(self._members) == 1:
             self._lengths = None
         elif self._lengths is not None:

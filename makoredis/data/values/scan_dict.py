@@ -151,7 +151,7 @@ class ScanDict(Generic[V]):
         if value is not None:
             self._size -= 1
             if not bucket and at:
-                del self._buckets[at]
+                self._buckets.pop(at)
                 self._starts = self._starts[: _START_BYTES * at] + self._starts[_START_BYTES * (at + 1) :]
             elif is_due(len(bucket)):
                 shrink(bucket)

@@ -107,7 +107,7 @@ class Producers:
             return []
         self._oldest.remove((producer.order[0][0], name))
         id = producer.ids.pop(idempotent_id)
-        del producer.order[bisect_left(producer.order, (id, idempotent_id))]
+        producer.order.pop(bisect_left(producer.order, (id, idempotent_id)))
         self._count -= 1
         self._name_bytes -= len(idempotent_id)
         if producer.order:

@@ -81,7 +81,7 @@ class Suggestions(ModuleValue):
 
     def remove(self, text: bytes) -> Entry:
         """Removes a text that is there. Returns: what there was of it."""
-        del self._ordered[bisect_left(self._ordered, (fold(text), text))]
+        self._ordered.pop(bisect_left(self._ordered, (fold(text), text)))
         self.payload_bytes -= 2 * len(text) + len(self.entries[text][1])
         entry = self.entries.pop(text)
         if is_due(len(self.entries)):
