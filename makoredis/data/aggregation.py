@@ -13,6 +13,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import Final
 
+from makoredis.base.sums import plain_sum
+
 State = tuple[float, ...]
 _MAX: Final = sys.float_info.max
 
@@ -96,7 +98,7 @@ class _Sum(_Single):
     of_nothing = 0.0
 
     def add(self, state: State, timestamps: Sequence[int], values: Sequence[float]) -> State:
-        return (sum(values, state[0]),)
+        return (plain_sum(values, state[0]),)
 
 
 class _Count(_Single):
@@ -142,7 +144,7 @@ class _Average(Aggregation):
     def add(self, state: State, timestamps: Sequence[int], values: Sequence[float]) -> State:
         total, count, is_average = state
         if not is_average:
-            grown = sum(values, total)
+            grown = plain_sum(values, total)
             if math.isfinite(grown):
                 return grown, count + len(values), 0
             total /= max(count, 1)
@@ -174,7 +176,7 @@ class _Variance(Aggregation):
 
     def add(self, state: State, timestamps: Sequence[int], values: Sequence[float]) -> State:
         total, squares, count = state
-        return sum(values, total), sum([value * value for value in values], squares), count + len(values)
+        return plain_sum(values, total), plain_sum([value * value for value in values], squares), count + len(values)
 
     def result(self, state: State) -> float:
         total, squares, count = state

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
+from makoredis.base.sums import plain_sum
 from makoredis.data.json_text import INT64_END, Json, are_same, encode
 
 
@@ -246,12 +247,12 @@ def _aggregate(compute: Callable[[Sequence[float]], float]) -> Callable[[Operand
 
 
 def _average(values: Sequence[float]) -> float:
-    return sum(values) / len(values)
+    return plain_sum(values) / len(values)
 
 
 def _deviation(values: Sequence[float]) -> float:
     mean = _average(values)
-    return math.sqrt(sum((value - mean) ** 2 for value in values) / len(values))
+    return math.sqrt(plain_sum((value - mean) ** 2 for value in values) / len(values))
 
 
 def _index(values: Operand, at: Operand) -> Operand:
@@ -282,7 +283,7 @@ FUNCTIONS: Final[dict[str, tuple[int, Callable[..., Operand]]]] = {
     "floor": (1, _numeric(math.floor)),
     "abs": (1, _numeric(abs)),
     "concat": (-1, _concat),
-    "sum": (1, _aggregate(sum)),
+    "sum": (1, _aggregate(plain_sum)),
     "min": (1, _aggregate(min)),
     "max": (1, _aggregate(max)),
     "avg": (1, _aggregate(_average)),

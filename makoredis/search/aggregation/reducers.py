@@ -12,6 +12,7 @@ from typing import Final, TypeAlias
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.record import record
+from makoredis.base.sums import plain_sum
 from makoredis.search.aggregation.values import MISSING, Value, compare, hashable, number_of
 from resp.numbers import parse_integer, strtod
 
@@ -52,12 +53,12 @@ def _numbers(values: Sequence[Value]) -> list[float]:
 
 def _sum(values: Sequence[Value]) -> float:
     numbers = _numbers(values)
-    return sum(numbers) if numbers else math.nan
+    return plain_sum(numbers) if numbers else math.nan
 
 
 def _average(values: Sequence[Value]) -> float:
     numbers = _numbers(values)
-    return sum(numbers) / len(numbers) if numbers else math.nan
+    return plain_sum(numbers) / len(numbers) if numbers else math.nan
 
 
 def _deviation(values: Sequence[Value]) -> float:
