@@ -5,7 +5,7 @@ this queue holds the last reference to it, and the same goes for every container
 """
 
 from collections import deque
-from gc import get_referents, is_tracked
+from gc import get_referents
 from sys import getrefcount
 from typing import Any, Final
 
@@ -57,12 +57,12 @@ class Disposal:
         if type(piece) is list:
             items = piece[-STEP_ITEMS:]
             del piece[-STEP_ITEMS:]
-        elif type(piece) is dict and (len(piece) > STEP_ITEMS or is_tracked(piece)):
+        elif type(piece) is dict:
             items = [piece.popitem()[1] for _ in range(min(len(piece), STEP_ITEMS))]
         elif type(piece) in (Hash, Set, SortedSet):
             items, piece = piece.containers(), None
         else:
-            items, piece = [] if type(piece) is dict else get_referents(piece), None
+            items, piece = get_referents(piece), None
         if piece:
             self._pieces.append(piece)
         self._pieces += {id(item): item for item in items if type(item) not in _LEAVES}.values()
