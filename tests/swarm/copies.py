@@ -431,7 +431,9 @@ def _end_hold(run, rng, tool):
 def _give_up_standby(run, rng):
     """Ends the hold with which a standby could resume after the switch back. It keeps the logs of moved replicas."""
     status = run.insist(lambda: (tool := run.ctl(rng, "status")).status == 0 and tool.json(), "the status is shown")
-    for name in [each["name"] for each in status["consumers"] if each["name"].startswith("standby-")]:
+    names = [each["name"] for each in status["consumers"] if each["name"].startswith("standby-")]
+    assert len(names) <= 1, f"a switch has left a hold behind: {names}"
+    for name in names:
         words = ["each", "MAKO", "ARCHIVE", "FORGET", name]
         run.insist(lambda words=words: run.ctl(rng, *words).status == 0, "the source forgets a retired standby")
 
