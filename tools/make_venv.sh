@@ -43,7 +43,7 @@ fail() {
     exit 1
 }
 needs_python="python$version with the venv module on the PATH, or PYTHON= with a newer one (docs/install.md)"
-needs_leveldb="LevelDB's headers and a C++ compiler here, to build plyvel (Debian: apt-get install libleveldb-dev g++ python3-dev)"
+needs_leveldb="LevelDB's headers and a C++ compiler here, to build plyvel (Debian: apt-get install libleveldb-dev g++)"
 
 # The usable interpreters on the PATH, one a line.
 candidates() (
@@ -64,7 +64,7 @@ ranked() {
 }
 
 if [ -x "$directory/bin/python" ]; then
-    "$directory/bin/python" -c "$probe" >/dev/null 2>&1 || fail "Python $version or newer; remove $directory, which has an older one"
+    "$directory/bin/python" -c "$probe" >/dev/null 2>&1 || fail "Python $version or newer; remove $directory, which is older or broken"
     can_have_plyvel "$directory/bin/python" || fail "$needs_leveldb; or remove $directory to try other interpreters"
     exit 0
 fi
