@@ -20,7 +20,8 @@ from makoredis.base.record import wire_encode
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.data.effects import Effect
 from makoredis.data.keyspace import Keyspace
-from makoredis.server.settings.model import REQUIREPASS, Entries, decode_settings
+from makoredis.server.settings.local import restorable
+from makoredis.server.settings.model import Entries, decode_settings
 from makoredis.server.settings.replication import KEY as SETTINGS_KEY
 from makoredis.server.state.standby import STANDBY
 from makoredis.server.state.takeovers import STANDBY_COPY, TAKEOVERS, copies_of
@@ -135,4 +136,4 @@ class Replay:
             if isinstance(logged := space.by_id[0].get(SETTINGS_KEY), bytes):
                 entries = _with_standby_copy(decode_settings(logged).entries, entries)
                 of_files = {key: value for key, value in of_files.items() if key not in entries}
-        return space, {key: value for key, value in entries.items() if key not in (REQUIREPASS, STANDBY)}, of_files
+        return space, restorable(entries), of_files

@@ -304,7 +304,7 @@ class LocalSettings:
 
     def for_backup(self) -> Entries:
         """The cluster's entries. `requirepass` is in them only as the default user's hash."""
-        return {key: value for key, value in self._in_force.items() if key not in (REQUIREPASS, STANDBY, PAUSE)}
+        return restorable(self._in_force)
 
     # -- the file
 
@@ -323,6 +323,11 @@ class LocalSettings:
             self.failure = error.strerror or str(error)
         else:
             self.failure = ""
+
+
+def restorable(entries: Entries) -> Entries:
+    """Returns the entries without the password in the clear, and without the states that only the source is in."""
+    return {key: value for key, value in entries.items() if key not in (REQUIREPASS, STANDBY, PAUSE)}
 
 
 def _has_default(key: bytes, last_digest: bytes) -> bool:

@@ -83,6 +83,19 @@ def test_the_recipe_undoes_a_flushall(tmp_path: Path, target: Node) -> None:
         assert archiver.stop() == 0
 
 
+def test_a_pause_of_the_source_is_not_restored(tmp_path: Path, target: Node) -> None:
+    with Cluster(tmp_path).start() as cluster, Archiver(tmp_path).start(cluster[1]) as archiver:
+        archiver.wait()
+        with cluster[1].client() as client:
+            client.client_pause(60_000, all=False)
+            client.client_unpause()
+            client.set("key", 1)
+        archiver.wait()
+        assert archiver.stop() == 0
+    assert archiver.restore(target, "latest")["parameters"] == 0
+    assert target.contents(is_replica=False) == {b"key": b"1"}
+
+
 def test_moments_deadlines_damage_and_refusals(tmp_path: Path, target: Node) -> None:
     key = tmp_path / "key"
     key.write_text("0123456789abcdef" * 4 + "\n")
