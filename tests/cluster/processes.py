@@ -367,7 +367,9 @@ class Cluster:
                     "dir": str(node.data),
                     **node.settings,
                 }
-            reader.config.write_text(yaml.safe_dump({"nodes": nodes, **self.settings}), encoding="utf-8")
+            draft = reader.config.with_suffix(".new")  # a node that is starting must not read an empty file
+            draft.write_text(yaml.safe_dump({"nodes": nodes, **self.settings}), encoding="utf-8")
+            draft.replace(reader.config)
 
     def __getitem__(self, id: int) -> Node:
         assert id > 0

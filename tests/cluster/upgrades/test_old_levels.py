@@ -36,7 +36,8 @@ def restart(node, release):
 
 
 def wait_for_line(node, text):
-    wait_for(lambda: text in node.output(), f"{node} says '{text}'")
+    wait_for(lambda: text in node.output() or not node.is_alive(), f"{node} says '{text}'")
+    assert text in node.output(), f"{node} has ended:\n{node.output()}"
 
 
 def write(node, key):
