@@ -42,8 +42,9 @@ BOUNDED = {
     "HybridClock._placed": "clock.PLACED_MAX",
 }
 """These containers fill up to a limit that the storms do not reach. Each has the name of its limit."""
-KEPT_LOG = ("Log.entries", "Entry.payload")
-"""These vary with the sizes of the last entries, so they are counted in larger units."""
+KEPT_LOG = ("Log.entries", "Log", "Entry.payload")
+"""These vary with the sizes of the last entries, so they are counted in larger units. A compiled `Log` hides the name
+of its one container."""
 PACKED_BYTES_MIN = 64
 """A string can be a packed collection. It counts as one element for so many bytes."""
 _CONTAINERS = (list, dict, set, deque, bytearray, array)
