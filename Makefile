@@ -147,7 +147,7 @@ chaos: setup ## Runs the random test on real processes for ten minutes (ARGS='sh
 soak: setup ## Runs a load with faults for an hour, and fails if a node's needs keep rising (ARGS='--shards 3')
 	$(RUN) -m makobench soak --out build/soak $(ARGS)
 
-release-check: setup ## Runs all that a release needs, for about two hours; it resumes after an interruption (ARGS= names parts)
+release-check: setup ## Runs all that a release needs, for two to three hours; it resumes after an interruption (ARGS= names parts)
 	$(RUN) -m tools.release_check $(ARGS)
 
 spec: java $(TLC) ## Checks the TLA+ specification of transactions over several shards; needs Java (ARGS='skew' for a part)
