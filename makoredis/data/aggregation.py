@@ -147,6 +147,10 @@ class _Average(Aggregation):
             grown = plain_sum(values, total)
             if math.isfinite(grown):
                 return grown, count + len(values), 0
+            if len(values) > 1:  # the sum goes on up to the value that overflows, as it does in a compaction
+                for value in values:
+                    state = self.add(state, timestamps, (value,))
+                return state
             total /= max(count, 1)
         for value in values:
             count += 1

@@ -23,6 +23,14 @@ def test_a_query_and_a_compaction_have_the_same_result(name):
     assert aggregation.result(aggregation.add(opened, range(10), TENTHS)) == aggregation.result(state)
 
 
+def test_an_average_whose_sum_overflows_is_the_same_in_a_range_and_in_a_compaction():
+    values, aggregation = [3e307, 1.2e308, 2e307, 1e308], AGGREGATIONS[BY_NAME[b"AVG"]]
+    state = aggregation.initial
+    for timestamp, value in enumerate(values):
+        state = aggregation.add(state, [timestamp], [value])
+    assert aggregation.add(aggregation.initial, range(4), values) == state
+
+
 def test_the_reducers_of_a_search():
     assert (_sum(TENTHS), _average(TENTHS)) == (TOTAL, TOTAL / 10)
 
