@@ -239,8 +239,8 @@ class Keyspace:
         return census.due_ms if census.due_id >= 0 else None
 
     def release(self) -> None:
-        """Frees the keys and indexes when it is out of use. Reference cycles, such as a former leader's, may keep the
-        keyspace itself for ever (`makoredis.admin.start.collector`)."""
+        """Frees the keys and indexes when it is out of use. The search engine refers back to the keyspace, and that
+        cycle would keep both for ever (`makoredis.admin.start.collector`)."""
         for database in self.distinct():
             database.exchange(Database(database.id))
         self.search = self.changes = self.staged = self.outgoing = None

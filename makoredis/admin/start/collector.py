@@ -3,7 +3,8 @@
 A collection follows every reference of every container in its generations, and the node stops meanwhile: 0.1 s for a
 million keys or members. Data has no cycles, and reference counts free it. So new objects are collected once, in small
 portions, and their survivors are frozen before a collection of all of them becomes slow. A cycle that is alive at that
-moment is never freed, but requests make none.
+moment is never freed. So whatever outlasts a turn, such as a leadership, has to break its cycles when it ends.
+tests/swarm/test_cycles.py checks that.
 
 Live objects are never listed (`gc.get_objects`). The list would hold a tuple that another thread is still building,
 and that thread would fail with SystemError when it resizes the tuple.
@@ -48,7 +49,7 @@ class Collector:
             self.collect()
 
     def collect(self) -> None:
-        """Collects all that is not frozen. A former leader's state needs this: it is an old cycle with long values."""
+        """Collects all that is not frozen."""
         self._young_seconds = 0.0
         if self._timed_collection(2) > SURVIVORS_SECONDS_MAX:
             gc.freeze()

@@ -106,14 +106,15 @@ class Survey:
 
 
 def _as_reply(facts: Facts) -> Map:
-    def converted(value: object) -> Reply:
-        if isinstance(value, dict):
-            return _as_reply(value)
-        if isinstance(value, list):
-            return [converted(each) for each in value]
-        return value if isinstance(value, int) else str(value).encode()
+    return Map([(name.encode(), _converted(value)) for name, value in facts.items()])
 
-    return Map([(name.encode(), converted(value)) for name, value in facts.items()])
+
+def _converted(value: object) -> Reply:
+    if isinstance(value, dict):
+        return _as_reply(value)
+    if isinstance(value, list):
+        return [_converted(each) for each in value]
+    return value if isinstance(value, int) else str(value).encode()
 
 
 class ClusterView:

@@ -121,7 +121,7 @@ class ShardReplica(LogOwner):
         self.rng = rng
         self.clock_offset_us = 0
         """Two nodes' clocks may differ by this much. A new leader waits up to so long (`succession`)."""
-        self.succession = Succession(self, roster.send)
+        self.succession = Succession(roster.send)
         self.is_synchronous = False
         self.logs_singly = False
         """Whether each transaction gets an entry of its own, because several were too large for one lately."""
@@ -129,7 +129,7 @@ class ShardReplica(LogOwner):
         """Durability `memory`: transactions are final without an entry."""
         self.participant: Participant | None = None
         self.fast: FastReplica | None = None
-        """None in the metadata group."""
+        """None in the metadata group, and after `stop`."""
         self.left: Output | None = None
         """What the end of a leadership has left: gates that never open, and tickets that it will not answer."""
         self.early: list[TransactionRecord] = []
@@ -205,6 +205,7 @@ class ShardReplica(LogOwner):
         """The replica is being destroyed. Whoever waits for its leader is in `left`."""
         self._stand_down()
         self.is_leader, self.is_silent = False, True
+        self.fast = None  # it refers to this replica, and the cycle would keep the log in memory
 
     def new_loader(self, metadata: SnapshotMetadata, blob: bytes) -> ShardLoader:
         """For a checkpoint that the leader sends."""
@@ -377,7 +378,7 @@ class ShardReplica(LogOwner):
 
     def _may_take_over(self) -> bool:
         roster = self.roster
-        due_us = self.succession.due_us(self._following(), self.clock_offset_us)
+        due_us = self.succession.due_us(self, self._following(), self.clock_offset_us)
         if due_us > roster.time_us and not roster.time_us < roster.take_over_us < due_us:
             roster.take_over_us = due_us
         return due_us <= roster.time_us
@@ -531,7 +532,7 @@ class ShardReplica(LogOwner):
             self.elections_won += 1
             self.succession.elected_us = self.roster.time_us
         if was_leader or self.term != old_term:
-            self.succession.report(self.clock_offset_us, self.roster.time_us)
+            self.succession.report(self, self.clock_offset_us, self.roster.time_us)
         if self.fast is not None:
             self.fast.change_role()
 

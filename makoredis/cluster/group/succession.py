@@ -31,8 +31,7 @@ CLOCK_RATE_MAX = 1.1
 class Succession:
     """Of one replica. Times in microseconds are `Roster.time_us`."""
 
-    def __init__(self, owner: LogOwner, send: Callable[[NodeId, LastPromise], None]) -> None:
-        self._owner = owner
+    def __init__(self, send: Callable[[NodeId, LastPromise], None]) -> None:
         self._send = send
         self.tick_seconds = 0.0
         self.silent_since = inf
@@ -43,9 +42,9 @@ class Succession:
         self._reports: dict[NodeId, tuple[LastPromise, int]] = {}
         """Each with the time at which its wait is over."""
 
-    def report(self, offset_us: int, now_us: int) -> None:
+    def report(self, owner: LogOwner, offset_us: int, now_us: int) -> None:
         """This replica has left a term or a leadership: tells every voter, since any may be the next leader."""
-        owner, state = self._owner, self._owner.core.state
+        state = owner.core.state
         silent = 0.0 if state.heard_at >= state.now else max(0.0, owner.now() - self.silent_since)
         lease = CLOCK_RATE_MAX * self.tick_seconds * max(0, lease_ticks(state.config.election_ticks))
         message = LastPromise(owner.shard, owner.term, *self.led, max(0, int(1e6 * (lease - silent)) + offset_us))
@@ -56,12 +55,12 @@ class Succession:
     def hear(self, sender: NodeId, message: LastPromise, now_us: int) -> None:
         self._reports[sender] = (message, now_us + message.wait_us)
 
-    def due_us(self, replica: Replica, offset_us: int) -> int:
+    def due_us(self, owner: LogOwner, replica: Replica, offset_us: int) -> int:
         """When this leader may take over a replica that has the whole log."""
         last_epoch = max((fact.last + 1 for fact in replica.facts if fact.shard == replica.shard), default=0)
         if any(message.epoch >= last_epoch for message, _ in self._reports.values()):
             return 0
-        owner, latest_us = self._owner, self.elected_us + offset_us
+        latest_us = self.elected_us + offset_us
         saved_us = {node: latest_us - us for node, (message, us) in self._reports.items() if message.term >= owner.term}
         return latest_us - max(0, quorum_value(owner.core.state.configuration, saved_us, 0))
 

@@ -665,7 +665,7 @@ class Transport:
         link.failures = link.failures + 1 if not was_up or (refusal is not None and refusal.reason) else 0
         if link.call is not None and refusal is None and reason == CLOSED:
             self.say(f"node {link.node} has not proved the secret; check its log, and that it has the same masterauth")
-        link.call = None
+        link.call, link.on_event = None, _ignore
         if link.sock is not None:
             self.greetings.forget(link.sock.fileno())
             self.poller.unwatch(link.sock.fileno())

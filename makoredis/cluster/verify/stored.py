@@ -53,7 +53,8 @@ class StoredReplica(Sampler):
             database.disposal = checkpointer.disposal
         self._loader = ShardLoader(group.shard, space, checkpoint.blob, checkpoint.index)
         unlisted = WithoutRanges(self._view)
-        pages = self._loader.pages = PageStore(checkpointer.store, group.disk, self._table, ColdReads(), unlisted)
+        self._reads = ColdReads()
+        pages = self._loader.pages = PageStore(checkpointer.store, group.disk, self._table, self._reads, unlisted)
         pages.reader, pages.is_disk_full, pages.cache_bytes_max = self._view, True, 0  # it only reads
         super().__init__(self._loader.replica(group.snapshot.knowledge))
         self.attach()
@@ -74,6 +75,7 @@ class StoredReplica(Sampler):
                     database.exchange(content := Database(database.id))
                     self._checkpointer.disposal.add(content)
             self.replica.space.release()
+            self._reads.loaded.clear()
             self._view.close()
 
     def replay(self, ts: int) -> Generator[None, None, bool]:

@@ -36,7 +36,7 @@ class Function:
     description: bytes | None
     flags: frozenset[bytes]
     handle: int
-    library: "Library"
+    library_name: bytes
 
     def flags_in_order(self) -> list[bytes]:
         """Its flags as FUNCTION LIST names them."""
@@ -72,7 +72,7 @@ class LibraryTable:
     def find(self, name: bytes, stored: Mapping[bytes, bytes], host: Host) -> Function | None:
         """A function by its name, in upper or lower case. Raises: ClientError if a failed library may have it."""
         function = self._functions.get(name.lower())
-        if function is not None and stored.get(function.library.name) is function.library.source:
+        if function is not None and stored.get(function.library_name) is self.libraries[function.library_name].source:
             return function
         self.synchronize(stored, host, name.lower())
         if name.lower() not in self._functions:  # a library may compute its functions' names
@@ -179,7 +179,7 @@ class LibraryTable:
             raise ClientError("ERR No functions registered")
         for function in library.functions:
             other = self._functions.get(function.name.lower())
-            if other is not None and other.library.name not in replaced:
+            if other is not None and other.library_name not in replaced:
                 raise ClientError(f"ERR Function {function.name.decode()} already exists")
 
     def _exchange(self, replaced: Iterable[bytes], libraries: Iterable[Library]) -> None:
@@ -200,7 +200,7 @@ class LibraryTable:
                 return b"Function already exists in the library"
             flags = frozenset(declaration.flags)
             library.functions.append(
-                Function(declaration.name, declaration.description, flags, declaration.handle, library)
+                Function(declaration.name, declaration.description, flags, declaration.handle, name)
             )
             return None
 

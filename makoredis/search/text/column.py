@@ -5,6 +5,7 @@ In which documents they are is in `texts`.
 
 from collections.abc import Iterable, Sequence
 from typing import Final
+from weakref import proxy
 
 from makoredis.search.definition import Attribute, Definition
 from makoredis.search.index import Places
@@ -25,7 +26,7 @@ class _Words(dict[str, int]):
     """The forms of an attribute's words in one language; 0: the word is not counted."""
 
     def __init__(self, column: "TextColumn", language: str) -> None:
-        self._column, self._language = column, language
+        self._column, self._language = proxy(column), language  # a cycle would keep a dropped index in memory
 
     def __missing__(self, word: str) -> int:
         self[word] = form = self._column.take(word, self._language)

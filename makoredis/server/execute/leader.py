@@ -116,6 +116,7 @@ class Batch(AtGate):
         """The gate never opens. The retries find out whether the requests were executed."""
         for request in self.requests:
             if self.node != self.leader.shards.node or request.batch is self:
+                request.set_batch(None)
                 self.leader.shards.turn_away(self.ticket(request))
 
 
@@ -529,7 +530,8 @@ class Leader:
     def turn_away(self, gates: list[Gate]) -> None:
         """These gates never open."""
         for gate in gates:
-            for waiter in gate.waiters:
+            waiters, gate.waiters = gate.waiters, []
+            for waiter in waiters:
                 if isinstance(waiter, Batch):
                     waiter.turn_away()
                 elif isinstance(waiter, Deferred):

@@ -80,9 +80,6 @@ class Reclaimer:
         """Set by whoever owns the process. It is called only under a memory limit."""
         self.collect_young: Callable[[int], None] | None = None
         """Set with `collect_garbage`. It is called at every tick, with the bytes of the data."""
-        self._states: set[int] = set()
-        """The identities of the shards' states at the last look."""
-        self._is_garbage_due = False
         self._steps: Iterator[None] | None = None
         self._is_requested = False
         self._flushes: list[Thread] = []
@@ -229,7 +226,6 @@ class Reclaimer:
         self._quiet_looks = self._quiet_looks + 1 if version == self._version else 0
         self._looked_at, self._written_bytes, self._version = now, written, version
         node.keepers.expire_history(self.clock.wall_us)
-        self._look_for_garbage()
         self.eviction.accounts.release_arguments()
         if not self._may_use_store():
             return
@@ -258,13 +254,6 @@ class Reclaimer:
 
     def _disk_growth(self) -> int:
         return self._disk.growth(self.node.store.disk_bytes()[0], self._data_bytes + self._cold_bytes)
-
-    def _look_for_garbage(self) -> None:
-        """Collects at the look after a leadership or a replica has ended; its last users are gone by then."""
-        states = {id(each) for each in self.node.shards.snapshot.local.values()}
-        if self._is_garbage_due and self.eviction.limit:
-            self.collect_garbage()
-        self._is_garbage_due, self._states = not self._states <= states, states
 
     def _count(self) -> None:
         self._data_bytes, self._cold_bytes = self.eviction.unpacked_bytes(), self.eviction.cold.counts()[2]

@@ -390,6 +390,7 @@ class Router:
         for request in batch.requests:
             if request.batch is not batch:
                 continue
+            request.set_batch(None)
             if isinstance(request, ClientRequest):
                 if request.session is not None:
                     self.finish(request.session, batch.ts)

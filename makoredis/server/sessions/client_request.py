@@ -190,7 +190,7 @@ class ClientRequest(Request):
     def close(self) -> None:
         """Takes it back for good, because its session has ended."""
         self.take_back()
-        self.then = self.session = None
+        self.then = self.session = self.before = None
 
     # -- what the stages note
 

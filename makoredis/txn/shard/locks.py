@@ -208,6 +208,15 @@ class LockTable:
                 granted.append(claim.owner)
         return granted
 
+    def clear(self) -> None:
+        """Drops all claims, and grants none."""
+        for claim in [*self._waiting.values()]:
+            self._leave_queues(claim)
+        for table in self._keys.values():
+            table.clear()
+        self._areas.clear()
+        self._held, self._gone = {}, []
+
     def _claim(self, owner: Hashable, wanted: Sequence[KeyLock]) -> _Claim:
         assert owner not in self._held and owner not in self._waiting, "all locks are taken at once"
         self._arrivals += 1

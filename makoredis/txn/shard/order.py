@@ -166,6 +166,12 @@ class Order:
         if len(self.places) == 0:
             self._used.clear()
 
+    def abandon(self) -> None:
+        """Drops the owners, continuations and locks of all places, because none of them will run."""
+        for place in self.places:
+            place.owner, place.when_due = None, _nothing
+        self._locks.clear()
+
     def hold(self, place: Place) -> None:
         """A place that is due cannot run yet. Nobody passes it, and it is due again after `wake`."""
         if not place.has_locks:

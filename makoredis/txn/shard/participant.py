@@ -290,6 +290,7 @@ class Participant(ShardState):
         definitions = self.written.definitions.up_to(self.pending.kept_ts)
         for item in everything:
             self._note_rolled_back(item, self.clock.last)
+            item.lock_owner = None
         self.written.definitions = definitions  # a change that was rolled back overtakes no second commit
         replica = self.replica
         replica.version = self.version
@@ -297,7 +298,20 @@ class Participant(ShardState):
         replica.clock_ts = max(replica.clock_ts, self.clock.last)
         for item in later:
             replica.defer(LoggedTransaction(item.index, item.record))
+        self._break_cycles()
         return replica, tickets
+
+    def _break_cycles(self) -> None:
+        """Lets reference counts free this leader and its replica (`makoredis.admin.start.collector`).
+
+        Its parts get an empty state that does not serve, because a request may still hold this leader.
+        """
+        self.order.abandon()
+        self.locks.clear()
+        self.postponed.clear()
+        self._when_granted.clear()
+        ended = ShardState(self.replica, self.epoch, self.knowledge, self.program, self.rng)
+        self.in_place.participant, self.two_phase = ended, TwoPhaseCommit(ended)
 
     # -- for snapshots and checkpoints
 
