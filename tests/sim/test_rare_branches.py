@@ -1,5 +1,7 @@
 """Scenarios for rare branches that no other test steers into, and the marks themselves."""
 
+import gc
+import weakref
 from collections import Counter
 from types import SimpleNamespace
 
@@ -108,6 +110,22 @@ def test_a_migration_takes_along_a_write_whose_decision_is_late():
     world.send(3, f"MAKO MOVE SLOTS {slot} {slot} TO 1")
     world.until(lambda: replies(writer) and world.participant(1).space.databases[0].stored(b"a") is not None)
     assert replies(writer) == ["OK"] and world.ask(2, "MGET a c") == ["1", "1"]
+
+
+def test_a_migration_that_has_waited_is_freed_without_the_collector():
+    world, slot = SpreadWorld(), slot_of(b"a")
+    lost, source = lose(world.participant(3), Commit, 1), world.participant(3)
+    world.send(1, "MSET a 1 c 1")
+    world.until(lambda: lost)
+    world.send(3, f"MAKO MOVE SLOTS {slot} {slot} TO 1")
+    world.until(lambda: source.postponed)
+    migration = weakref.ref(next(iter(source.postponed)))
+    gc.disable()
+    try:
+        world.run(5000)
+        assert world.participant(1).space.databases[0].stored(b"a") is not None and migration() is None
+    finally:
+        gc.enable()
 
 
 def test_a_read_does_not_show_a_write_that_its_leader_then_loses():

@@ -73,6 +73,10 @@ class Place:
         self._locks = locks
         self._keys: set[Name] | None = None
 
+    def disown(self) -> None:
+        """Drops the references to its transaction and its leader, because it will not be due any more."""
+        self.owner, self.when_due = None, _nothing
+
     def locks(self) -> list[KeyLock]:
         if len(self._locks) == 0:
             self._locks = [KeyLock(name[0], name[1], True) for name in self.names]
@@ -154,7 +158,7 @@ class Order:
     def remove(self, place: Place) -> None:
         """A place is over, before or after it was due. `advance` has to follow."""
         del self.places[place]
-        place.owner, place.when_due = None, _nothing  # the heap and `_last` must not keep its values alive
+        place.disown()  # the heap and `_last` must not keep its values alive
         self.unfixed_count -= not place.is_fixed
         self._unlist(place)
         if not self._locks.is_empty():
@@ -169,7 +173,7 @@ class Order:
     def abandon(self) -> None:
         """Drops the owners, continuations and locks of all places, because none of them will run."""
         for place in self.places:
-            place.owner, place.when_due = None, _nothing
+            place.disown()
         self._locks.clear()
 
     def hold(self, place: Place) -> None:

@@ -61,6 +61,7 @@ class Ordering:
             transaction.must_lock = self._must_lock(transaction, place)
         elif transaction.moves_slots() and self._passes_independent(place):
             rare_branch("order: a migration waits for an independent transaction")
+            place.disown()  # it only shows the keys; the migration queues with a new place
             transaction.future_place = place
             state.postponed[transaction] = partial(self._check_migration, transaction, place)
             self.propose(transaction)
