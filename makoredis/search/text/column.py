@@ -26,7 +26,8 @@ class _Words(dict[str, int]):
     """The forms of an attribute's words in one language; 0: the word is not counted."""
 
     def __init__(self, column: "TextColumn", language: str) -> None:
-        self._column, self._language = proxy(column), language  # a cycle would keep a dropped index in memory
+        self._column: TextColumn = proxy(column)  # a cycle would keep a dropped index in memory
+        self._language = language
 
     def __missing__(self, word: str) -> int:
         self[word] = form = self._column.take(word, self._language)
