@@ -6,7 +6,8 @@ its reply if Redis lacks the command. `growth.txt` has the exceptions.
 
 Each command runs in a fork of the simulation, so every call is a first call. It costs the lines that all nodes
 execute, and the memory that they allocate, which shows the copies that C code makes. Its CPU time shows C code's
-scans. That is the lower one of two further calls, and counts only if the scene is timed.
+scans. That is the lower one of two further calls, and counts only if the scene is timed. A command that waits gets a
+third call, because the first one is slow after the tracing, and the node's timer may run during the second.
 
 A short loop hides in the sum of all lines. So beside a weight that grows no key, each function is also judged alone.
 """
@@ -88,6 +89,8 @@ QUERY_BYTES = 150_000
 """A query allocates arrays with an element for each document, so its memory has this further slack."""
 WINDOW_MS = 60
 """A request's costs are counted for this long, so that those of the followers are among them."""
+WAITS_MS = 15
+"""Two calls that take this much simulated time have waited for their timeouts."""
 IDLE_MS = 1100
 PROBLEMS_MAX = 12
 MANY = 100
@@ -294,8 +297,10 @@ class _Site:
             self.world.run(window_ms)
         costs.update(reply=client.heard_bytes, attempts=sum(each.attempts for each in coordinators))
         self.world.until(client.is_answered)
-        times = []
-        for _ in range(2 * is_timed):
+        times, began_us = [], self.world.clock.now
+        for at in range(3 * is_timed):
+            if at == 2 and self.world.clock.now - began_us < WAITS_MS * MS:
+                break
             began, heard_bytes = time.clock_gettime(time.CLOCK_THREAD_CPUTIME_ID), client.heard_bytes
             client.ask(requests)
             times.append(time.clock_gettime(time.CLOCK_THREAD_CPUTIME_ID) - began)
