@@ -111,12 +111,14 @@ test-shards: setup ## The part of `make test-all` that compares three nodes with
 test-long: setup ## Runs the soak tests too: many crashes, a million keys
 	$(RUN) -m pytest -m 'long or not long' $(ARGS)
 
-check: $(VENV)/.tools ## Lints and type-checks
+check: $(VENV)/.tools ## Lints, and checks the formatting and the types
 	$(RUN) -m ruff check .
+	$(RUN) -m ruff format --check .
 	$(RUN) -m mypy makoredis makobench resp
 
-format: $(VENV)/.tools ## Sorts imports and applies the linter's safe fixes
+format: $(VENV)/.tools ## Formats the code, sorts imports and applies the linter's safe fixes
 	$(RUN) -m ruff check --fix .
+	$(RUN) -m ruff format .
 
 docs: setup ## Writes the generated pages of docs/ anew
 	$(RUN) -m tools.gen_commands

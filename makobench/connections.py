@@ -229,7 +229,7 @@ class Connections:
             if link is None and self._down_until.get(address, 0.0) <= monotonic():
                 try:
                     link = self._connect(client, address)
-                except (ConnectionError, TimeoutError, FileNotFoundError, ssl.SSLError):
+                except ConnectionError, TimeoutError, FileNotFoundError, ssl.SSLError:
                     self._down_until[address] = monotonic() + DOWN_SECONDS
             if link is not None:
                 if self._leaders and address != wanted:

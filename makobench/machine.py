@@ -75,5 +75,5 @@ def commit() -> str:
 def _output(*words: str) -> str:
     try:
         return subprocess.run(words, capture_output=True, text=True, check=True).stdout.strip()
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return "unknown"

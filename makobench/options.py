@@ -86,7 +86,7 @@ def _number(kind: Callable[[str], float], low: float = 1, high: float = inf) -> 
         try:
             if low <= (value := kind(text)) <= high and isfinite(value):
                 return value
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             pass
         limits = f"of at least {low:g}" if high == inf else f"from {low:g} to {high:g}"
         raise argparse.ArgumentTypeError(f"'{text}' is not {'an integer' if kind is int else 'a number'} {limits}")
@@ -112,7 +112,7 @@ def _profile_urls(text: str) -> list[str]:
     path, prefix = Path(text), "MAKOREDIS_"
     try:
         lines = [line.partition("=") for line in path.read_text("utf-8-sig").split("\n")]
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         raise argparse.ArgumentTypeError(f"cannot read {path} as text") from None
     values = {name.strip(): re.sub(r"""^(['"])(.*)\1$""", r"\2", value.strip()) for name, _, value in lines}
     if not (addresses := values.get(f"{prefix}ADDRESSES")):

@@ -445,7 +445,7 @@ def _is_repaired_by_planner(options: argparse.Namespace, file: FileConfig, node:
     """Carries out `--repair` for the directory of a member that is one process. Raises: Fatal, OSError, Stopped."""
     try:
         config, settings = configured(options, file, node, None)
-    except (ConfigError, Fatal):  # the directory does not say whose it is
+    except ConfigError, Fatal:  # the directory does not say whose it is
         return False
     if not options.join:
         Repair(file, node).check(directory)

@@ -146,7 +146,7 @@ def _join_bulks(items: list[bytes], blocks: list[bytes]) -> bool:
             pieces[::2] = items
             pieces[1::2] = headers[1:]
             body = b"".join(pieces)
-    except (TypeError, IndexError):
+    except TypeError, IndexError:
         return False
     blocks.append(first[2:])
     blocks.append(body)

@@ -1,6 +1,6 @@
 """Writes docs/commands.md: which of Redis's commands are implemented, from the command table and the server's routes.
 
-    python -m tools.gen_commands
+python -m tools.gen_commands
 """
 
 import sys

@@ -63,5 +63,5 @@ def _choose(offsets: range, host: str) -> int:
 def _first_of_callers() -> int:
     try:
         return max(int(_RANGE_OF_CALLERS.read_text().split()[0]), _LOWEST + 2000)
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return 32_768

@@ -56,7 +56,7 @@ class TlsSocket(ssl.SSLSocket):
         assert size >= RECORD_BYTES_MAX
         try:
             return super().recv(size, flags)
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+        except ssl.SSLWantReadError, ssl.SSLWantWriteError:
             raise BlockingIOError from None
 
     def recv_into(self, buffer: Any, nbytes: int | None = None, flags: int = 0) -> int:
@@ -65,7 +65,7 @@ class TlsSocket(ssl.SSLSocket):
         while len(view) - size >= RECORD_BYTES_MAX:
             try:
                 got = super().recv_into(view[size:])
-            except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            except ssl.SSLWantReadError, ssl.SSLWantWriteError:
                 if size:
                     break
                 raise BlockingIOError from None
@@ -80,7 +80,7 @@ class TlsSocket(ssl.SSLSocket):
         while sent < len(view):
             try:
                 sent += super().send(view[sent : sent + RECORD_BYTES_MAX], flags)
-            except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            except ssl.SSLWantReadError, ssl.SSLWantWriteError:
                 if sent:
                     break
                 raise BlockingIOError from None

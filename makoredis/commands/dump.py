@@ -133,7 +133,7 @@ def _load_key(access: Access, effect: PutValue, old: Content | None) -> bool:
         return True
     try:
         access.apply(effect)
-    except (ValueError, BadFormat):
+    except ValueError, BadFormat:
         return False
     if effect.encoded[0] == _MODULE_TAG and type(access.database.get(key)) is not Document:
         return False

@@ -203,7 +203,7 @@ def _positions(spec: KeySpec, argv: Sequence[bytes]) -> Sequence[int]:
     if spec.is_counted:
         try:
             count = int(argv[begin + spec.count_at])
-        except (ValueError, IndexError):
+        except ValueError, IndexError:
             return ()
         first = begin + spec.first
         last = first + (count - 1) * spec.step

@@ -142,9 +142,9 @@ class CommandTransport:
         while monotonic() < deadline:
             try:
                 return self._call_any(partial(write.ask, is_pipelined=False), is_write=True)
-            except (Unavailable, UnknownOutcome):
+            except Unavailable, UnknownOutcome:
                 time.sleep(RETRY_PAUSE_SECONDS)
-            except (Refused, DatabaseError):
+            except Refused, DatabaseError:
                 break
         raise lost
 

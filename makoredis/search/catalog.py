@@ -78,6 +78,6 @@ def is_entry(name: bytes, content: bytes) -> bool:
     """Whether something could be in a catalog."""
     try:
         {_INDEX: decode_definition, _DICTIONARY: decode_dictionary}[name[:1]](content)
-    except (KeyError, msgspec.MsgspecError):
+    except KeyError, msgspec.MsgspecError:
         return False
     return True

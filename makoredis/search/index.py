@@ -167,7 +167,7 @@ class SearchIndex:
                 self._present[number, place] = True
                 try:
                     self.columns[number].put(place, values)
-                except (MemoryError, OSError, ImportError):
+                except MemoryError, OSError, ImportError:
                     raise
                 except Exception as error:  # noqa: BLE001 - one value must not end every node that indexes it
                     self.refuse(document.key, number, f"{type(error).__name__}: {error}")

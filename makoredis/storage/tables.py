@@ -89,7 +89,7 @@ def read_manifest(directory: Path) -> tuple[list[Table], int]:
             elif tag == _NEW_TABLE:
                 level, number, size = numbers
                 tables[-level, number] = Table(directory / f"{number:06}.ldb", size, keys[0], keys[1], level)
-    except (FileNotFoundError, IsADirectoryError, ValueError, LookupError):
+    except FileNotFoundError, IsADirectoryError, ValueError, LookupError:
         raise Damaged(str(directory), "the manifest is missing or damaged") from None
     is_outdated = (manifest.is_cut_short or manifest.is_torn) and not all(t.path.exists() for t in tables.values())
     is_damaged = manifest.is_damaged or manifest.has_bad_sector
@@ -167,7 +167,7 @@ class TableReader:
         for offset, size in self._scanned_handles() if self._handles is None else self._handles:
             try:
                 entries = list(_entries(self._block(offset, size)))
-            except (ValueError, IndexError):
+            except ValueError, IndexError:
                 bad.append((offset, size))
                 continue
             if bad:

@@ -66,7 +66,7 @@ def find_torn_tail(directory: Path, *, checks_records: bool) -> TornTail | None:
     """
     try:
         manifest = _readable_log(directory / os.fsdecode((directory / "CURRENT").read_bytes().strip()), True)
-    except (FileNotFoundError, IsADirectoryError, ValueError):
+    except FileNotFoundError, IsADirectoryError, ValueError:
         return None
     first_number = max(map(_log_number, manifest.records()), default=0)
     if misses_first_log(directory, first_number):

@@ -75,7 +75,7 @@ class WriteAheadLog:
             newest = self.files()[-1]
             with newest.open("rb", buffering=0) as file:
                 header = file.read(_HEADER_BYTES)
-        except (OSError, IndexError):
+        except OSError, IndexError:
             return False
         self._seen = str(newest)
         # LevelDB goes on writing at its old offset, which leaves zeros at the start of a truncated file.

@@ -3,7 +3,6 @@
 Fields are a file format: a new one goes last and has a default.
 """
 
-
 from makoredis.base.record import Wire, field, wire_decoder
 from makoredis.data.effects import Effect
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord

@@ -63,7 +63,7 @@ class Bank(Threads):
             block.decrby(source, amount).incrby(target, amount).incr(f"made:{name}")
             try:
                 replies = block.execute()
-            except (redis.ConnectionError, redis.TimeoutError, redis.exceptions.ClusterDownError):
+            except redis.ConnectionError, redis.TimeoutError, redis.exceptions.ClusterDownError:
                 return False
             except redis.ResponseError as error:
                 if str(error).startswith("UNKNOWN"):

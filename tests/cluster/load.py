@@ -39,7 +39,7 @@ class Load(Threads):
                         client.set(key, value)
                         self.acknowledged[key] = value
                         key = b""
-            except (redis.ConnectionError, redis.TimeoutError):
+            except redis.ConnectionError, redis.TimeoutError:
                 self.is_over.wait(0.02)
             except redis.RedisError as error:
                 self.errors.append(str(error))

@@ -306,7 +306,6 @@ class Node(Process):
             return dict(zip(keys, values))
 
 
-
 class Cluster:
     """Several nodes, by their ids from 1. As a context manager it leaves no process behind."""
 

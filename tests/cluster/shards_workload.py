@@ -127,7 +127,7 @@ class Workload(Threads):
                     started = time.monotonic()
                     step(self, client, rng, process)
                     self.longest_seconds = max(self.longest_seconds, time.monotonic() - started)
-            except (redis.ConnectionError, redis.TimeoutError):
+            except redis.ConnectionError, redis.TimeoutError:
                 self.count("connection", is_error=True)
                 time.sleep(0.05)
             except redis.ResponseError as error:

@@ -1,6 +1,5 @@
 """Vector sets as an application uses them, by redis-py in RESP2 and RESP3: articles by their topics."""
 
-
 import pytest
 import redis
 from redis.commands.vectorset.commands import QuantizationOptions

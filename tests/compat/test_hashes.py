@@ -26,7 +26,6 @@ pairs = several(st.tuples(fields, contents), 1, 3).map(lambda some: [word for pa
 amounts = st.one_of(integers, st.just(b"x"), floats)
 
 
-
 def scanned(argv: list[bytes]) -> Request:
     """The pairs of a scan's second part may come in any order: a hash table has its own."""
 

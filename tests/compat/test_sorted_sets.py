@@ -272,7 +272,5 @@ def test_random(differential: Differential, requests: list[list[bytes]]) -> None
         max_size=8,
     ),
 )
-def test_random_ranges_of_members(
-    differential: Differential, names: list[bytes], queries: list[list[bytes]]
-) -> None:
+def test_random_ranges_of_members(differential: Differential, names: list[bytes], queries: list[list[bytes]]) -> None:
     differential.check([["ZADD", "k", *[word for name in names for word in ("0", name)]], *queries])

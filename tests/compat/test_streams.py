@@ -79,9 +79,9 @@ bounds = st.one_of(ids, st.sampled_from([b"-", b"+"]), good_ids.map(lambda id: b
 counts = st.sampled_from([b"0", b"1", b"2", b"3", b"-1", b"x", b"100"])
 thresholds = st.sampled_from([b"0", b"1", b"3", b"5", b"-1", b"2-1", b"4", b"x"])
 trims = st.one_of(
-    st.tuples(
-        st.sampled_from([b"MAXLEN", b"maxlen", b"MINID"]), st.sampled_from([[], [b"="], [b"~"]]), thresholds
-    ).map(lambda parts: [parts[0], *parts[1], parts[2]]),
+    st.tuples(st.sampled_from([b"MAXLEN", b"maxlen", b"MINID"]), st.sampled_from([[], [b"="], [b"~"]]), thresholds).map(
+        lambda parts: [parts[0], *parts[1], parts[2]]
+    ),
     st.just([b"LIMIT", b"3"]),
     st.just([b"MAXLEN", b"~", b"0", b"LIMIT", b"0"]),
 )

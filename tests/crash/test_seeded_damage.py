@@ -135,9 +135,7 @@ def assert_right_or_reported(stored, found, report):
         assert is_in_slots or is_earlier, (key, found.get(key), report.err)
 
 
-@pytest.mark.parametrize(
-    ("file", "way", "seed"), cases({("old table", "cut"), ("log", "bit"), ("manifest", "cut")})
-)
+@pytest.mark.parametrize(("file", "way", "seed"), cases({("old table", "cut"), ("log", "bit"), ("manifest", "cut")}))
 def test_without_replicas(stored, server, capsys, file, way, seed):
     path = FILES[file](server.data)
     WAYS[way](path, Random(f"{file} {way} {seed}"))

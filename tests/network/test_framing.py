@@ -26,10 +26,7 @@ def receive(connection: socket.socket, size: int) -> bytes:
     return bytes(data)
 
 
-STREAM = (
-    b"PING\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$10\r\n01234\r\n789\r\n"
-    b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\nECHO 'a b'\r\n"
-)
+STREAM = b"PING\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$10\r\n01234\r\n789\r\n*2\r\n$3\r\nGET\r\n$1\r\nk\r\nECHO 'a b'\r\n"
 ANSWER = b"+PONG\r\n+OK\r\n$10\r\n01234\r\n789\r\n$3\r\na b\r\n"
 
 

@@ -147,9 +147,7 @@ def test_a_script_that_never_ends_is_ended_over_tls(new_server: ServerFactory, a
 
 
 @pytest.mark.parametrize("missing", ["tls-cert-file", "tls-key-file", "tls-ca-cert-file"])
-def test_a_start_without_what_it_takes_says_what(
-    new_server: ServerFactory, authority: Authority, missing: str
-) -> None:
+def test_a_start_without_what_it_takes_says_what(new_server: ServerFactory, authority: Authority, missing: str) -> None:
     parameters = {**authority.parameters(), "tls-port": free_ports(1)[0]}
     del parameters[missing]
     assert missing in new_server(parameters=parameters).start_refused()

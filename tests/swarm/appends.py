@@ -48,7 +48,7 @@ def has_only_numbers(entries: dict[tuple[int, bytes], Any]) -> bool:
     """Returns whether `lists_of` can read a copy. After the next rest, other clients write anything to the family."""
     try:
         lists_of(entries)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     return True
 

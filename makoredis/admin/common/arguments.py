@@ -166,7 +166,7 @@ def host_and_port(text: str) -> tuple[str, int]:
     try:
         name, number = read_address(text)
         return host(name), number
-    except (ValueError, argparse.ArgumentTypeError):
+    except ValueError, argparse.ArgumentTypeError:
         shown = text.rpartition("@")[2]  # a URL may have a password
         forms = "such as db1:6379 or [fd00::1]:6379, without scheme or user"
         raise argparse.ArgumentTypeError(f"'{shown}' is not host:port, {forms}") from None

@@ -225,7 +225,7 @@ class Recovery:
             if text.endswith("a standalone node") and node != self._first:
                 text = f"a standalone node answers at its address; name node {node} in --lost"
             raise Failed(f"node {node}: {text}{advice}") from None
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             raise Failed(f"node {node} runs another version of makoredis") from None
 
 

@@ -202,7 +202,7 @@ class Cutover:
         """It comes last, so that no client finds the target under that name while the source takes writes."""
         try:
             self._target.ask(b"CONFIG", b"SET", _NAME, sentinels.name.encode())
-        except (Failed, Refused):
+        except Failed, Refused:
             return [f"run `CONFIG SET {_NAME.decode()} {sentinels.name}` at the target"]
         return []
 

@@ -314,7 +314,7 @@ class _Master:
                     if len(words) >= 3 and words[1].upper() == b"ACK":
                         history.acknowledge(_offset(words[2]))
                         self._failures.pop(link.replica, None)
-        except* (Failed, Refused):
+        except* Failed, Refused:
             self._forget(history)
             raise
         finally:

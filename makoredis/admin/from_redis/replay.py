@@ -102,7 +102,7 @@ class Replay:
                 try:
                     for each in self._tracked(request):
                         self._add(each, is_in_transaction=len(step) > 1)
-                except (ValueError, IndexError):
+                except ValueError, IndexError:
                     raise self._failure(request, "its arguments cannot be read") from None
             if len(self._batch) >= BATCH_KEYS or self._batch_bytes >= BATCH_BYTES:
                 self._send()

@@ -199,7 +199,7 @@ class ReplicaFeed:
         while not self.end:
             try:
                 self.end = self._receive_writes()
-            except (OSError, Failed):
+            except OSError, Failed:
                 self.is_linked = False
                 self.end = self._resume()
                 self.is_linked = not self.end
@@ -241,7 +241,7 @@ class ReplicaFeed:
                 answer = self._link.psync(self.history, self.received + 1)
             except _NotYet:
                 deadline = monotonic() + RESUME_SECONDS
-            except (OSError, Failed, Refused):
+            except OSError, Failed, Refused:
                 pass
             else:
                 if answer[0] != "+CONTINUE":

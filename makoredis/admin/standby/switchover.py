@@ -93,7 +93,7 @@ class Switchover:
                     self._yield_to_rival()
                     if monotonic() > deadline:
                         raise
-                except (Failed, Refused):  # another run may have caused it, by fencing the source
+                except Failed, Refused:  # another run may have caused it, by fencing the source
                     if monotonic() < deadline:
                         self._new.refresh()
                         if self._new.role.mark is None:

@@ -193,7 +193,7 @@ def _owner_of(directory: Path) -> Owner:
     """Returns an empty record if there is none, as in a directory of 0.8.0 or earlier."""
     try:
         return dict(json.loads((directory / OWNER_FILE).read_bytes()))
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return {}
 
 

@@ -321,5 +321,5 @@ def _resolved(seed: Address) -> list[Address]:
     """Every address of a name, such as that of a headless service; the name itself while it has none."""
     try:
         return [(host, seed[1]) for host in locate_all(seed[0])]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return [seed]

@@ -74,7 +74,7 @@ def read_member(directory: Path) -> Member | None:
     try:
         member = msgspec.json.decode(read_with_zeros(path)[0], type=Member)
         member.keys = {key: checked_key(key, value) for key, value in member.keys.items() if key in SHARED_KEYS}
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except ValueError as error:
         raise Damaged(str(path), f"is not a valid member file ({error})") from None

@@ -172,7 +172,7 @@ def recorded(path: Path) -> Iterator[None]:
             directory.record_intent(Intent.REPAIR)
     try:
         yield
-    except (ConfigError, Fatal):
+    except ConfigError, Fatal:
         withdraw_repair(path)
         raise
 

@@ -1,11 +1,11 @@
 """The read-only routes. They need no authentication, and show no keys or values.
 
-    /metrics   `metrics.py`, in Prometheus's text format
-    /live      200: the node's loop turns
-    /ready     200: this node has its votes, and serves some shard; 503 and why not
-    /health    the verdict on the cluster as JSON; 200 only if it is healthy
-    /status    MAKO STATUS and INFO as JSON
-    /          the console; its files and its data are under /console/
+/metrics   `metrics.py`, in Prometheus's text format
+/live      200: the node's loop turns
+/ready     200: this node has its votes, and serves some shard; 503 and why not
+/health    the verdict on the cluster as JSON; 200 only if it is healthy
+/status    MAKO STATUS and INFO as JSON
+/          the console; its files and its data are under /console/
 """
 
 import json

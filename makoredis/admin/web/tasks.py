@@ -76,7 +76,7 @@ class Task:
         self._is_running, self._resumed_at = True, uptime_seconds()
         try:
             self._coroutine.send(None) if error is None else self._coroutine.throw(error)
-        except (StopIteration, Timeout):
+        except StopIteration, Timeout:
             del self.tasks.live[self]
         except Exception:  # noqa: BLE001 - a fault in one connection must not stop the node
             del self.tasks.live[self]

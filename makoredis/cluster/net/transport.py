@@ -136,7 +136,7 @@ def _refusal_on(link: _Link, sock: socket.socket) -> Refusal | None:
         if not link.response:
             take_keepalives(sock)
         refusal: Refusal = decode_refusal(link.response or sock.recv(RECORD_BYTES_MAX))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return refusal
 

@@ -42,7 +42,7 @@ class FrozenShards:
         try:
             self._parts = [_part_of(replica, self._views[0]) for replica in self._replicas]
             self._closed = [_closed_ts(part, self._views[0]) for part in self._parts]
-        except (ClientError, StorageError):
+        except ClientError, StorageError:
             self.close()
             raise
         self._last = [part.index for part in self._parts]

@@ -92,7 +92,7 @@ def _result(value: Any, operand: Any, compute: Operation, in_array: bool) -> int
         return result
     try:
         number = float(compute(float(value), float(operand)))
-    except (ArithmeticError, ValueError):
+    except ArithmeticError, ValueError:
         number = math.inf
     if not math.isfinite(number):
         raise _OVERFLOW if in_array else _NOT_A_NUMBER

@@ -162,7 +162,7 @@ def _arithmetic(compute: Operator) -> Operator:
             result = compute(first, second)
             if type(result) is int and not -INT64_END <= result < INT64_END:
                 result = float(result)
-        except (ArithmeticError, ValueError):
+        except ArithmeticError, ValueError:
             return NOTHING
         return result if math.isfinite(result) else NOTHING
 

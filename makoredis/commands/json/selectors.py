@@ -207,7 +207,7 @@ def applied(compute: Callable[..., Operand], arguments: Sequence[Expression]) ->
         search.spend(steps(compute, operands) + _PART_STEPS * len(operands))
         try:
             return compute(*operands)
-        except (OverflowError, ValueError):  # a number is too large, infinite or NaN
+        except OverflowError, ValueError:  # a number is too large, infinite or NaN
             return NOTHING
 
     return evaluate

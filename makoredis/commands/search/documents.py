@@ -74,7 +74,7 @@ def reader_of(definition: Definition) -> Reader:
             for find, convert in columns:
                 contents.append(content := find(value))
                 taken.append(() if content is None else convert(content))
-        except (MemoryError, OSError, ImportError):
+        except MemoryError, OSError, ImportError:
             raise
         except Exception as error:  # noqa: BLE001 - one value must not end every node that indexes it
             raise Unfit(len(taken), str(error)) from None

@@ -95,7 +95,7 @@ class Filter:
         try:
             document = _decode(attributes)
             fields = [_value(document[name]) for name in self._fields]
-        except (msgspec.DecodeError, RecursionError, OverflowError, LookupError, TypeError):
+        except msgspec.DecodeError, RecursionError, OverflowError, LookupError, TypeError:
             return False  # no JSON, no object, no such field, or one that no expression can use
         stack: list[Any] = []
         for operands, item in self._steps:

@@ -136,7 +136,7 @@ def _read_scores(reader: Reader, *, is_printed: bool) -> Value:
 def _packed_sorted_set(elements: list[bytes | int]) -> SortedSet:
     try:
         scores = [float(score) for score in elements[1::2]]
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise BadFormat("a score that is not a number") from None
     return _sorted_set(listpack.texts(elements[::2]), scores)
 

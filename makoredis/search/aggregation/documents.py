@@ -156,9 +156,7 @@ class Columns(Documents):
         total: how many there were before some were chosen.
     """
 
-    def __init__(
-        self, columns: Sequence[Column | None], count: int, total: int, numbers: Places | None = None
-    ) -> None:
+    def __init__(self, columns: Sequence[Column | None], count: int, total: int, numbers: Places | None = None) -> None:
         """
         Args:
             numbers: which they were before some were left out, from 1 on; None: all are still there.

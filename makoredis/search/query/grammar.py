@@ -230,14 +230,16 @@ class Grammar:
     def within(self, names: Sequence[bytes], strength: int) -> Draft | None:
         """An operand whose words have to be in one of these attributes."""
         outside = self.fields
-        self.fields = tuple([
-            attribute.name
-            for attribute in self.definition.attributes
-            if attribute.name in names
-            and attribute.kind == Kind.TEXT
-            and attribute.is_searchable
-            and (outside is None or attribute.name in outside)
-        ])
+        self.fields = tuple(
+            [
+                attribute.name
+                for attribute in self.definition.attributes
+                if attribute.name in names
+                and attribute.kind == Kind.TEXT
+                and attribute.is_searchable
+                and (outside is None or attribute.name in outside)
+            ]
+        )
         found = self.expression(strength)
         self.fields = outside
         return found

@@ -203,6 +203,6 @@ def _add(node: Node, request: Request) -> Roster:
     target = joined(base, _roster(node, base), request, answering)
     try:
         node.membership.change(target)
-    except (ChangeRefused, Busy, NotLeader):
+    except ChangeRefused, Busy, NotLeader:
         raise ClientError("TRYAGAIN another membership change is in progress") from None
     return _roster(node, target)

@@ -165,7 +165,7 @@ def _set_mark(server: "Server", session: Session, token: bytes, encoded: bytes) 
     try:
         if encoded and not 0 <= decode_mark(encoded).database < server.usable_databases():
             raise ClientError("ERR DB index is out of range")
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         raise ClientError("ERR invalid standby mark") from None
     if token != (b"" if present is None else present.token) and encoded != local.standby_mark():
         raise ClientError(FENCED)
@@ -176,7 +176,7 @@ def _set_takeovers(server: "Server", session: Session, expected: bytes, encoded:
     """Replaces the records of `follow` from a Redis, unless they have changed. The tool reads them back."""
     try:
         encoded = encoded if copies_of(encoded) else b""
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         raise ClientError("ERR invalid takeover records") from None
     if expected != server.settings.local.takeovers():
         return None

@@ -30,6 +30,7 @@ CHANGES_MANY = 32
 _PRESENT_TS = 1 << 61
 """Up to where the leader itself has a shard."""
 
+
 class Values:
     """What commands are run on."""
 

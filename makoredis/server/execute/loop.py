@@ -275,7 +275,7 @@ class Execution:
             pass
         except ServerStops:
             error = ClientError("ERR the server is stopping; the script was rolled back")
-        except (Fatal, Undeclared):
+        except Fatal, Undeclared:
             raise
         except ClientError as refusal:
             error = refusal

@@ -4,7 +4,6 @@ The leader gets the usual batch, and its usual response or a retry ends the requ
 leader's own clients have no use for it: their commit takes one round trip to a majority.
 """
 
-
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.membership.members import wanted_group
 from makoredis.cluster.net.batch_messages import BatchRecorded, RecordBatch, Result

@@ -402,7 +402,7 @@ def last_known_users(config: Config) -> dict[bytes, User]:
 def _read_leniently(directory: Path) -> Stored | None:
     try:
         return _read(directory / FILE)
-    except (Damaged, OSError):
+    except Damaged, OSError:
         return None  # the start reports it
 
 

@@ -296,7 +296,7 @@ class Archives:
                 return int(self.forget(argument.decode()))
             if action == b"BACKUP":
                 return self._want_backup(argument.decode())
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             raise ClientError("ERR invalid archive request") from None
         raise ClientError("ERR syntax error: MAKO ARCHIVE HOLD request | READ request | FORGET name | BACKUP name")
 

@@ -210,7 +210,7 @@ class Backups:
         """When the last complete backup through this node ended, in Unix milliseconds; 0 if none is known."""
         try:
             return int((self._node.store.directory.path / LAST_BACKUP_FILE).read_bytes())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return 0
 
     def close(self, session: Session) -> None:

@@ -68,7 +68,7 @@ class Connection:
                 if not data:
                     raise Ends(self._not_read)
                 replies += self._parser.parse(data)
-        except (OSError, ReplyError):
+        except OSError, ReplyError:
             raise Ends(self._not_read) from None
         return replies
 

@@ -188,7 +188,7 @@ def _connect(order: Order) -> Connection:
     """Raises: Ends."""
     try:
         sock = socket.create_connection((order.host, order.port), order.timeout_seconds)
-    except (socket.gaierror, UnicodeError):
+    except socket.gaierror, UnicodeError:
         raise Ends(NO_CONNECTION) from None
     except OSError:
         raise Ends(NOT_WRITTEN) from None

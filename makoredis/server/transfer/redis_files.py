@@ -116,7 +116,7 @@ def read_known(data_directory: Path) -> dict[str, list[str]]:
     try:
         known = json.loads((data_directory / KNOWN_FILE).read_bytes())
         return {str(name): [str(each) for each in fingerprints] for name, fingerprints in known.items()}
-    except (OSError, ValueError, AttributeError, TypeError):
+    except OSError, ValueError, AttributeError, TypeError:
         return {}
 
 

@@ -60,9 +60,9 @@ class Finished:
 class Phase(IntEnum):
     """Of an attempt. One that needs no order goes from PREPARING to its decision.
 
-        PREPARING ──all proposals──▶ LOCKING ──all votes──▶ COMMITTING
-             │                          └── it only reads, and saw what is not final ──▶ AWAITING ──▶ COMMITTING
-             └── all proposals of an independent transaction ──▶ RUNNING
+    PREPARING ──all proposals──▶ LOCKING ──all votes──▶ COMMITTING
+         │                          └── it only reads, and saw what is not final ──▶ AWAITING ──▶ COMMITTING
+         └── all proposals of an independent transaction ──▶ RUNNING
     """
 
     PAUSING = 0

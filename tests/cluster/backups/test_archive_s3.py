@@ -75,7 +75,7 @@ def way(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shared_s3_models: None)
                 if not client.list_buckets()["Buckets"]:
                     client.create_bucket(Bucket="backups")
                 return bool(client.put_object(Bucket="backups", Key="probe", Body=b"x"))
-            except (BotoCoreError, ClientError):
+            except BotoCoreError, ClientError:
                 return False
 
         try:

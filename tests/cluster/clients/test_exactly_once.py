@@ -275,7 +275,5 @@ def test_one_shard_makes_the_same_promise(tmp_path: Path) -> None:
 @pytest.mark.parametrize("shards", [1, 3])
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize("seed", range(2, 4))
-def test_sessions_of_a_living_node_see_no_error_for_longer(
-    tmp_path: Path, fault: str, seed: int, shards: int
-) -> None:
+def test_sessions_of_a_living_node_see_no_error_for_longer(tmp_path: Path, fault: str, seed: int, shards: int) -> None:
     run(tmp_path, fault, 15, seed, shards=shards)

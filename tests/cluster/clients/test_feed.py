@@ -72,7 +72,7 @@ def test_a_snapshot_closes_listeners_and_so_does_a_removal(tmp_path: Path, shard
                 client.publish("news", "heard")
                 heard = read_until(socks[0], b"heard\r\n")
                 break
-            except (AssertionError, ConnectionError):
+            except AssertionError, ConnectionError:
                 if shards == 1 or not attempts_left:
                     raise
         assert heard.count(b"message") == 1

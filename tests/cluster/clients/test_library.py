@@ -52,7 +52,7 @@ class Workload:
                         txn.put(name, b" ".join([*seen, element]))
                     else:
                         txn.table("lists").put(b"%s:%04d:%s" % (name, len(seen), element), element)
-        except (makoredis.Conflict, makoredis.Unavailable):
+        except makoredis.Conflict, makoredis.Unavailable:
             event.is_failed = True
         except makoredis.UnknownOutcome:
             return

@@ -134,5 +134,3 @@ def test_everything_that_an_operator_does(tmp_path: Path, seed: int) -> None:
         assert contents.items() <= load.acknowledged.items() | had.items()
         assert len(contents) >= before
         check_end(operator, contents)
-
-

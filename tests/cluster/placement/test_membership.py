@@ -23,7 +23,7 @@ def mako(node: Node, *words: object) -> Any:
         with node.client() as client:
             try:
                 return [client.execute_command("MAKO", *words)]
-            except (redis.exceptions.TryAgainError, redis.exceptions.ClusterDownError):
+            except redis.exceptions.TryAgainError, redis.exceptions.ClusterDownError:
                 raise
             except redis.ResponseError as refusal:
                 return [refusal]

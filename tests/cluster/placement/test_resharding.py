@@ -101,7 +101,7 @@ class Load(Threads):
                     client.execute_command("READONLY")
                 while not self.is_over.is_set():
                     step(client, rng)
-            except (redis.ConnectionError, redis.TimeoutError, redis.WatchError):
+            except redis.ConnectionError, redis.TimeoutError, redis.WatchError:
                 time.sleep(0.05)  # its node was killed
             except redis.ResponseError as error:
                 if not str(error).startswith(("CLUSTERDOWN", "UNKNOWN", "STALE")):

@@ -48,7 +48,7 @@ class Writer(threading.Thread):
         try:
             client = self.node.client()
             client.set(key, b"%d %s" % (number, bytes([number % 251]) * VALUE_BYTES))
-        except (redis.RedisError, OSError):
+        except redis.RedisError, OSError:
             time.sleep(0.05)  # its node was killed
             return False
         self.acknowledged[key] = number

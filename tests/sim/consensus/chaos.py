@@ -183,7 +183,7 @@ class Chaos:
                     leader.core.reelect()
                 else:
                     leader.core.transfer_leadership(self._someone().node)
-            except (Retryable, ClientError):
+            except Retryable, ClientError:
                 return
             leader.perform()
 
@@ -201,7 +201,7 @@ class Chaos:
         )
         try:
             leader.core.propose_configuration(target)
-        except (Retryable, ClientError):
+        except Retryable, ClientError:
             return
         leader.perform()
 

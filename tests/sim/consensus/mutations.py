@@ -299,9 +299,7 @@ CAUGHT_BY_SCENARIO: dict[Patch, Callable[[], None]] = {
     learns_the_longest_log: on_paxos.test_the_value_of_the_highest_ballot_is_taken_not_the_longest_log,
     counts_voters_it_cannot_learn_from: on_paxos.test_a_node_whose_lack_is_compacted_elsewhere_does_not_stand,
     learns_entries_without_data: on_paxos.test_entries_without_data_are_not_learned_from_a_witness_that_was_removed,
-    leads_by_a_majority_of_the_past: (
-        on_paxos.test_the_quorum_is_counted_by_the_configuration_that_was_learned
-    ),
+    leads_by_a_majority_of_the_past: (on_paxos.test_the_quorum_is_counted_by_the_configuration_that_was_learned),
     acknowledges_to_the_wrong_leader: (
         on_elections.test_what_was_accepted_from_one_leader_is_not_acknowledged_to_the_next
     ),

@@ -26,7 +26,7 @@ FIRST_SEEDS = {
 def _is_caught(seed: int, rule: ElectionRule = ElectionRule.RAFT) -> bool:
     try:
         Chaos(seed, rule).run(1_500)
-    except (AssertionError, Fatal):
+    except AssertionError, Fatal:
         return True
     return False
 
@@ -53,6 +53,6 @@ def test_a_staged_scenario_notices(mutation: Patch, monkeypatch: pytest.MonkeyPa
     mutation(monkeypatch)
     try:
         scenario()
-    except (AssertionError, Fatal, pytest.fail.Exception):
+    except AssertionError, Fatal, pytest.fail.Exception:
         return
     raise AssertionError(f"{scenario.__name__} passes although {mutation.__name__}")

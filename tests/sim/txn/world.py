@@ -517,9 +517,7 @@ class World:
         participant.now_us = node.wall_us()
         return participant
 
-    def _wait(
-        self, node: Any, reply: Reply, gate: Gate | None, shard: int, part: Part, request: RequestRecord
-    ) -> None:
+    def _wait(self, node: Any, reply: Reply, gate: Gate | None, shard: int, part: Part, request: RequestRecord) -> None:
         """Shows a reply when its gate opens. If that is void, the request is asked as others are."""
         wait_at(
             gate,

@@ -62,8 +62,7 @@ def _fewest(counts: dict[int, int], chosen: list[int]) -> int:
 def _counts(table: SlotTable, shards: int) -> dict[int, int]:
     runs = table.slot_runs()
     return {
-        shard: sum(last - first + 1 for first, last, owner in runs if owner == shard)
-        for shard in range(1, shards + 1)
+        shard: sum(last - first + 1 for first, last, owner in runs if owner == shard) for shard in range(1, shards + 1)
     }
 
 

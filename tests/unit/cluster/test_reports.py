@@ -108,9 +108,7 @@ def test_a_node_that_was_removed_says_so_once() -> None:
 
     assert look_at(others) == [], "it waits to be added"
     assert len(look_at(Configuration(voters=VOTERS))) == 1, "it is one now, and counts for a majority"
-    assert look_at(others) == [
-        "this node was removed from the cluster; you can stop it and delete its data directory"
-    ]
+    assert look_at(others) == ["this node was removed from the cluster; you can stop it and delete its data directory"]
     assert look_at(others) == []
     look_at(Configuration(voters=VOTERS))
     repairing = with_placement(others, Placement(repairs={1: Repair("directory", ("host", 1))}))

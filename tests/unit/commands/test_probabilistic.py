@@ -160,4 +160,3 @@ def test_a_filter_that_cannot_grow_says_so() -> None:
     assert isinstance(value, BloomFilter)
     value.chain[0].size = value.chain[0].capacity
     assert side.execute(b"BF.ADD k a".split()) == b"-ERR problem inserting into filter\r\n"
-

@@ -344,7 +344,7 @@ def test_a_damaged_series_is_refused_or_can_be_used(place: int, byte: int) -> No
     encoded[place % len(encoded)] = byte
     try:
         value = decode_value(bytes(encoded))
-    except (BadFormat, KeyError):
+    except BadFormat, KeyError:
         return
     server.space.databases[0].put(b"a", value)
     for line in ("TS.INFO a DEBUG", "TS.RANGE a - + AGGREGATION twa 10", "TS.ADD a 99 1", "TS.DEL a 5 20", "COPY a x"):

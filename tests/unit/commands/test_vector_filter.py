@@ -5,8 +5,8 @@ import pytest
 from makoredis.base.errors import ClientError
 from makoredis.commands.vectors.filter import TOKENS_MAX, Filter
 
-ATTRIBUTES = rb'''{"age": 25, "name": "Alice", "is": true, "no": false, "none": null, "scores": [85, "9"],
-    "quoted": "a\"b"}'''
+ATTRIBUTES = rb"""{"age": 25, "name": "Alice", "is": true, "no": false, "none": null, "scores": [85, "9"],
+    "quoted": "a\"b"}"""
 
 
 @pytest.mark.parametrize(

@@ -13,9 +13,7 @@ from makoredis.consensus.types import Configuration, Entry, EntryKind, HardState
 ONE = NodeId(1)
 
 
-def single(
-    hard_state: HardState | None = None, entries: tuple[Entry, ...] = (), limits: Limits | None = None
-) -> Raft:
+def single(hard_state: HardState | None = None, entries: tuple[Entry, ...] = (), limits: Limits | None = None) -> Raft:
     config = CoreConfig(node=ONE, configuration=Configuration(voters=(ONE,)), limits=limits or Limits())
     return Raft(config, Random(1), hard_state, entries)
 

@@ -21,9 +21,9 @@ def test_those_without_a_value_are_last(count: int, is_descending: bool) -> None
     values = [None if at % 4 == 3 else Random(at).randrange(5) for at in range(40)]
     places = np.array([at for at in range(40) if at % 3])
     order = places.tolist()[::-1] if is_descending else places.tolist()
-    expected = sorted(
-        order, key=lambda at: (values[at] is None, (-1 if is_descending else 1) * (values[at] or 0))
-    )[:count]
+    expected = sorted(order, key=lambda at: (values[at] is None, (-1 if is_descending else 1) * (values[at] or 0)))[
+        :count
+    ]
     numbers = np.array([np.nan if value is None else value for value in values])
     assert by_number(places, numbers, count, is_descending=is_descending).tolist() == expected
     texts = [None if value is None else f"v{value}" for value in values]

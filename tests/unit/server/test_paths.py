@@ -207,11 +207,7 @@ def test_what_follows_a_path_that_has_run_nothing(stop):
 
 def test_the_router_has_no_circle():
     [tree] = [each for each in ast.parse(Path(router.__file__).read_text()).body if isinstance(each, ast.ClassDef)]
-    calls = {
-        method.name: set(callees(method))
-        for method in tree.body
-        if isinstance(method, ast.FunctionDef)
-    }
+    calls = {method.name: set(callees(method)) for method in tree.body if isinstance(method, ast.FunctionDef)}
     for name in ("start", "_begin", "_route"):
         reached = set(calls[name])
         while more := {each for caller in reached for each in calls.get(caller, ())} - reached:

@@ -1,6 +1,5 @@
 """Scripts where there are several shards: on the leader of their keys, or with the values of all keys."""
 
-
 import pytest
 
 from makoredis.server.execute.wire import message_of

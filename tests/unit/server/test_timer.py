@@ -1,6 +1,5 @@
 """The timer's turns, by its own task or by the reactor, whoever is awake."""
 
-
 import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked

@@ -272,9 +272,7 @@ def test_a_flipped_bit_at_the_end_of_a_table_never_loses_a_row(
     assert count == ROWS
 
 
-def test_damage_in_the_last_block_does_not_look_like_the_end(
-    with_tables: Path, copied: Callable[[Path], Path]
-) -> None:
+def test_damage_in_the_last_block_does_not_look_like_the_end(with_tables: Path, copied: Callable[[Path], Path]) -> None:
     """With nothing behind the damage plyvel's iterator ends as if all were read."""
     path = copied(with_tables)
     table = max(files(path, "*.ldb"), key=lambda file: file.stat().st_size)

@@ -1,6 +1,5 @@
 """A client that waits for a key keeps what is left of its time when the leader moves."""
 
-
 import pytest
 
 from tests.sim.cluster.node import Process

@@ -1,6 +1,5 @@
 """PUBSUB: who listens, on whichever node."""
 
-
 import pytest
 
 from tests.sim.cluster.world import MS, Client, ShardsWorld, World, ask, requests

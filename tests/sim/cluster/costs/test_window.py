@@ -91,9 +91,11 @@ def test_a_script_that_follows_two_references_copies_no_shard():
     world.ask(1, f"MSET {tag}first {tag}second {tag}second 7")
     world.run(3000)
     sizes, combine = [], fetching.Fetching.combine
+
     def spy(self, group, results, ts, run):
         sizes.append(sum(map(len, results.values())))
         return combine(self, group, results, ts, run)
+
     fetching.Fetching.combine = spy
     try:
         text = "local v = redis.call('GET', redis.call('KEYS', '*first')[1]) return v and redis.call('GET', v)"

@@ -1,6 +1,5 @@
 """What a transaction does to its client's connection, where another node executes its commands on keys."""
 
-
 import pytest
 
 from tests.sim.cluster.transactions.test_own_order import isolated_client, refuse_entries

@@ -44,7 +44,7 @@ def value_of(text: str):
         ("startswith(@s, 'Hell') + strlen(@s)", 12),
         ("to_number('1.5') + to_number(to_str(2))", 3.5),
         ("case(@a > 1, @gone, 'no')", b"no"),
-        (r"'it\'s' == \"it's\"".replace("\\\"", '"'), 1),
+        (r"'it\'s' == \"it's\"".replace('\\"', '"'), 1),
         ("geodistance('13.361389,38.115556', 15.087269, 37.502669)", 166274.26),
         ("timefmt(@t)", b"2020-09-13T12:26:40Z"),
         ("timefmt(@t, '%a %d %b %y, %I:%M %p, %j %V')", b"Sun 13 Sep 20, 12:26 PM, 257 37"),
