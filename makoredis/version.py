@@ -3,8 +3,8 @@
 from importlib.machinery import ExtensionFileLoader
 from importlib.util import find_spec
 
-VERSION = "0.10.0"
-PREVIOUS_VERSION = "0.9.0"
+VERSION = "0.11.0"
+PREVIOUS_VERSION = "0.10.0"
 """The only other release that can run in a cluster with this one."""
 MODULES = {"vectorset": 1, "bf": 80000, "ReJSON": 80000, "timeseries": 80000, "search": 80000}
 """By name, the versions of Redis's modules whose commands there are."""

@@ -32,11 +32,9 @@ _PYTEST = f"{_PYTHON} -m pytest -m 'long or not long'"
 _OLD = f"build/release-check/{LAST_RELEASE}"
 _BUILD_OLD = (
     f"test -e {_OLD}/.venv/.ready || {{ mkdir -p {_OLD} && git archive {LAST_RELEASE} | tar -x -C {_OLD} && "
-    f"sed -i '1i # mypy: disable-error-code=\"index, arg-type\"' {_OLD}/makoredis/search/shapes/polygons.py "
-    f"{_OLD}/makoredis/server/notify/tracking.py && "
     f"MAKOREDIS_REQUIRE_COMPILED=1 make -C {_OLD} setup PYTHON={_PYTHON}; }}"
 )
-"""The last release is compiled for the same Python. Newer stubs reject two of its lines, which would prevent that."""
+"""The last release is compiled for the same Python."""
 PARTS = {
     "mutations": f"{_PYTEST} tests/sim tests/swarm tests/unit -k 'mutation or is_noticed or begins_again'",
     **{f"sim-{number}": f"{_CHECKED} -m tests.sim --kind swarm --jobs 1 --minutes 15" for number in range(1, 4)},

@@ -12,7 +12,7 @@ FIRST_LEVEL: Final = 1
 BLOCKS: Final = 6
 """A directory below this level has no blocks of small keys."""
 
-LEVEL_MIN: Final = 9
+LEVEL_MIN: Final = 10
 """The previous release's level. A running node uses all that it has, so no lower level needs a name."""
 
 AUTHORITY: Final = 10
@@ -51,7 +51,7 @@ SHARED_WATCHES: Final = 10
 LONG_STRINGS: Final = 10
 """A long reply may be a string that takes steps to prepare."""
 
-LEVEL_MAX: Final = 10
+LEVEL_MAX: Final = 11
 """CONTRIBUTING.md says how to add a level."""
 
 

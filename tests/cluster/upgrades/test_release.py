@@ -28,6 +28,7 @@ from tests.cluster.release import (
     SECOND_RELEASE,
     SEVENTH_RELEASE,
     SIXTH_RELEASE,
+    TENTH_RELEASE,
     THIRD_RELEASE,
     UpgradableCluster,
     extract_release,
@@ -50,10 +51,11 @@ DEPLOYMENTS = {
     "level6-three-shards": (SEVENTH_RELEASE, 3, 3),
     "level7-three-shards": (EIGHTH_RELEASE, 3, 3),
     "level8-three-shards": (NINTH_RELEASE, 3, 3),
-    "level9-three-shards": (LAST_RELEASE, 3, 3),
+    "level9-three-shards": (TENTH_RELEASE, 3, 3),
+    "level10-three-shards": (LAST_RELEASE, 3, 3),
 }
 """The commit, nodes and shards."""
-BETWEEN = ("level3", "level4", "level5", "level6", "level7", "level8")
+BETWEEN = ("level3", "level4", "level5", "level6", "level7", "level8", "level9")
 """Only the release check runs these levels. CI has the first release of each format, and the last release."""
 ROUNDS = 4
 HISTORY_FIELDS = ("cmdstat_", "errorstat_", "latency_percentiles_")

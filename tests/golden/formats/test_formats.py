@@ -49,7 +49,7 @@ from tests.golden.formats.shapes import broken_forms, by_name, shapes
 from tests.unit.data.test_resting import session
 from tests.unit.storage.conftest import open_test_store
 
-RELEASED_LEVEL = 9
+RELEASED_LEVEL = 10
 """The files up to this level never change again."""
 
 OTHER_FORMS = [
