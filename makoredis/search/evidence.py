@@ -10,10 +10,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from makoredis.base.record import record
-from makoredis.search.index import Floats, Mask, Places
+from makoredis.search.arrays import Floats, Mask, Places
 from makoredis.search.matching import Matching
+from makoredis.search.matching.expansion import Words, entries_of, text_columns
 from makoredis.search.query import nodes
-from makoredis.search.text.expansion import Words, entries_of, text_columns
 
 
 @record

@@ -10,7 +10,7 @@ from typing import Final
 import numpy as np
 
 from makoredis.base.record import record
-from makoredis.search.index import Floats
+from makoredis.search.arrays import Floats
 from makoredis.search.sorting import smallest
 
 

@@ -10,19 +10,16 @@ microsecond.
 
 from array import array
 from collections.abc import Callable, Sequence
-from typing import Any, Final, Protocol, TypeAlias, cast
+from typing import Any, Final, cast
 
 import numpy as np
-from numpy.typing import NDArray
 
 from makoredis.base.record import record
-from makoredis.search.definition import Attribute, Definition, Kind
+from makoredis.search.arrays import Floats, Mask, Places
+from makoredis.search.columns import column_of
+from makoredis.search.definition import Definition, Kind
 from makoredis.search.key_order import KeyOrder
 from makoredis.search.text.texts import Texts
-
-Mask: TypeAlias = NDArray[np.bool_]
-Floats: TypeAlias = NDArray[np.float64]
-Places: TypeAlias = NDArray[np.intp]
 
 _DOCUMENT_BYTES: Final = 130
 _PLACES_MIN: Final = 1024
@@ -48,26 +45,6 @@ class Document:
     """The bytes that it is made of."""
 
 
-class Column(Protocol):
-    """What an index keeps of one attribute."""
-
-    def put(self, place: int, values: Sequence[Any]) -> None:
-        """Takes the values of a new document, at least one. Places come in ascending order."""
-        ...
-
-    def renumber(self, places: Places) -> None:
-        """Documents move.
-
-        Args:
-            places: by old place the new one, in the same order; -1: the document is dead.
-        """
-        ...
-
-    def memory_bytes(self) -> int:
-        """About how much it takes."""
-        ...
-
-
 class SearchIndex:
     """One index of one keyspace.
 
@@ -86,7 +63,6 @@ class SearchIndex:
     def __init__(
         self,
         definition: Definition,
-        column_of: Callable[[Definition, Attribute], Column],
         texts_of: Callable[[bytes, int], Sequence[str]],
     ) -> None:
         self.definition = definition

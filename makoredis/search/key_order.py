@@ -8,9 +8,8 @@ from bisect import bisect_right
 from typing import Final
 
 import numpy as np
-from numpy.typing import NDArray
 
-Places = NDArray[np.intp]
+from makoredis.search.arrays import Places
 
 _BATCH: Final = 512
 """This many new places are sorted in together, which copies the whole order."""

@@ -13,7 +13,7 @@ from makoredis.search.query.nodes import Node
 
 if TYPE_CHECKING:
     from makoredis.search.matching import Matching
-    from makoredis.search.text.expansion import Words
+    from makoredis.search.matching.expansion import Words
 
 
 _ESCAPE: Final = re.compile(r"\\(.?)", re.DOTALL)
@@ -77,7 +77,7 @@ def _words(label: str) -> "_Profile":
     """Of one word in a text, which any of several entries stand for."""
 
     def run(matching: "Matching", node: "Words", count: int) -> Part:
-        from makoredis.search.text.expansion import entries_of
+        from makoredis.search.matching.expansion import entries_of
 
         parts = [
             Part("TEXT", _count(matching, nodes.Term(entry, node.fields, is_verbatim=True)), _label("Term", entry))

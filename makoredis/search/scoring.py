@@ -12,11 +12,12 @@ from typing import Final, Protocol, TypeAlias
 import numpy as np
 
 from makoredis.base.record import record
+from makoredis.search.arrays import Floats, Places
+from makoredis.search.distances import distances
 from makoredis.search.evidence import Evidence, Group, Leaf, evidence
-from makoredis.search.index import Floats, Places, SearchIndex
+from makoredis.search.index import SearchIndex
 from makoredis.search.matching import Matching
 from makoredis.search.query.nodes import Node
-from makoredis.search.text.distances import distances
 
 _K: Final = float(np.float32(1.2))
 _B: Final = 0.75

@@ -8,8 +8,9 @@ from typing import Any, Final
 
 import numpy as np
 
+from makoredis.search.arrays import Floats, Places
 from makoredis.search.definition import Attribute, Kind
-from makoredis.search.index import Floats, Places, SearchIndex
+from makoredis.search.index import SearchIndex
 
 _FEW: Final = 200
 """So many numbers are sorted as quickly as divided."""

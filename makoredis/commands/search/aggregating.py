@@ -43,7 +43,7 @@ from resp.replies import Reply
 
 if TYPE_CHECKING:
     from makoredis.search.aggregation.documents import Columns
-    from makoredis.search.index import Places
+    from makoredis.search.arrays import Places
 
 _AT_ONCE: Final = 1000
 """So many documents are filtered at first, to see whether they are enough."""

@@ -288,7 +288,6 @@ class SearchEngine:
     def _kept(self, access: Access, definition: Definition) -> _Kept:
         kept = self._indexes.get(definition.name)
         if kept is None or not kept.fits(definition):
-            from makoredis.search.columns import column_of
             from makoredis.search.index import SearchIndex
 
             read, databases = texts_reader(definition), self.space.databases
@@ -296,7 +295,7 @@ class SearchEngine:
             def texts_of(key: bytes, number: int) -> Sequence[str]:
                 return read(databases[0].scan(key), number)
 
-            kept = _Kept(definition, SearchIndex(definition, column_of, texts_of))
+            kept = _Kept(definition, SearchIndex(definition, texts_of))
             if access.space.config.has_peers:
                 kept.index.break_ties_by_key()
             kept.unlisted = self._keys(access, definition)

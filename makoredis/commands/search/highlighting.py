@@ -35,7 +35,7 @@ def check_highlights(definition: Definition, request: Request) -> None:
 
 def highlighter(index: "SearchIndex", node: Node, request: Request) -> Callable[[Fields, str], None]:
     """What changes the fields of a document, which is in a language."""
-    from makoredis.search.text.fragments import Marker, Summary
+    from makoredis.search.fragments import Marker, Summary
 
     marker = Marker(index, node)
 

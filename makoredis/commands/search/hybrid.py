@@ -28,7 +28,8 @@ from makoredis.search.query.nodes import Node
 from resp.replies import Double, Map, Reply, Simple
 
 if TYPE_CHECKING:
-    from makoredis.search.index import Floats, Places, SearchIndex
+    from makoredis.search.arrays import Floats, Places
+    from makoredis.search.index import SearchIndex
 
 _KEY: Final = b"__key"
 _TEXT, _VECTOR, _BOTH = b"text", b"vector", b"both"

@@ -15,7 +15,7 @@ from makoredis.commands.search.engine import engine_of
 from makoredis.commands.search.questions import Asker, question
 from makoredis.data.access import Access
 from makoredis.search.definition import COMPRESSIONS, Attribute, Definition, Kind, VectorForm
-from makoredis.search.text.words import stop_words_of
+from makoredis.search.words import stop_words_of
 from resp.replies import Double, Map, Reply, Simple
 
 _MEGABYTE: Final = 1 << 20

@@ -15,7 +15,7 @@ from makoredis.search.query import nodes
 from makoredis.search.query.nodes import Node
 
 if TYPE_CHECKING:
-    from makoredis.search.index import Floats, Places
+    from makoredis.search.arrays import Floats, Places
     from makoredis.search.matching import Matching
     from makoredis.search.scoring import Yardstick
     from makoredis.search.sorting import Texts

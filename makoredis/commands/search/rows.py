@@ -15,7 +15,7 @@ from makoredis.search.query.nodes import Node
 
 if TYPE_CHECKING:
     from makoredis.search.aggregation.documents import Column
-    from makoredis.search.index import Places
+    from makoredis.search.arrays import Places
     from makoredis.search.matching import Matching
 
 SCORE: Final = b"__score"

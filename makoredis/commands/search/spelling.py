@@ -17,7 +17,7 @@ from resp.numbers import parse_integer
 from resp.replies import Double, Map, Reply, Simple
 
 if TYPE_CHECKING:
-    from makoredis.search.text.spelling import Dictionary
+    from makoredis.search.spelling import Dictionary
 
 _DISTANCE_MAX: Final = 4
 
@@ -48,7 +48,7 @@ class _Options:
 
 
 def _find(access: Access, definition: Definition, arguments: Sequence[bytes]) -> Checks:
-    from makoredis.search.text.spelling import is_known, similar, terms_of
+    from makoredis.search.spelling import is_known, similar, terms_of
 
     options = _options(arguments)
     query = parse(arguments[0], definition, QueryOptions(dialect=options.request.dialect, keeps_stop_words=True))
@@ -97,7 +97,7 @@ def _options(arguments: Sequence[bytes]) -> _Options:
 
 def _dictionaries(access: Access, names: list[bytes]) -> "list[Dictionary]":
     """Raises: ClientError."""
-    from makoredis.search.text.spelling import dictionary_of
+    from makoredis.search.spelling import dictionary_of
 
     found = []
     for name in names:

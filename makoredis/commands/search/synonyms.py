@@ -4,7 +4,7 @@ from makoredis.base.record import changed
 from makoredis.commands.registry import command
 from makoredis.commands.search.catalog import definition_of, put_definition
 from makoredis.data.access import Access
-from makoredis.search.text.words import lower_case
+from makoredis.search.words import lower_case
 from resp.replies import OK, Map, Simple
 
 

@@ -20,7 +20,7 @@ from makoredis.search.aggregation.documents import Column, Columns, Numbers, Tex
 from makoredis.search.aggregation.packed import PackedColumn
 from makoredis.search.aggregation.steps import Arranged, Progress, Row, arranged
 from makoredis.search.aggregation.values import MISSING, JsonValues, Value
-from makoredis.search.index import Places
+from makoredis.search.arrays import Places
 
 if TYPE_CHECKING:
     from makoredis.commands.search.aggregating import Found, Plan

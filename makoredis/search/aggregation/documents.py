@@ -15,7 +15,7 @@ from makoredis.search.aggregation.packed import PackedColumn
 from makoredis.search.aggregation.steps import Documents, Members, Progress, Row
 from makoredis.search.aggregation.values import MISSING, Value
 from makoredis.search.aggregation.vectors import numbers_of
-from makoredis.search.index import Floats, Places
+from makoredis.search.arrays import Floats, Places
 
 _FEW: Final = 1 << 15
 """Numbers of 16 bits are sorted several times as quickly."""

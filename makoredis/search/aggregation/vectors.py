@@ -6,7 +6,7 @@ from typing import Any, Final
 import numpy as np
 
 from makoredis.search.aggregation.expressions import Call, Inverted, Literal, Node, Operation, Predicate, Property
-from makoredis.search.index import Floats
+from makoredis.search.arrays import Floats
 
 _OPERATIONS: Final[dict[bytes, Callable[..., Any]]] = {
     b"+": np.add, b"-": np.subtract, b"*": np.multiply, b"/": np.divide, b"%": np.fmod, b"^": np.power,

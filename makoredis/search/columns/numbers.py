@@ -6,8 +6,8 @@ from typing import Final
 
 import numpy as np
 
+from makoredis.search.arrays import Floats, Mask, Places
 from makoredis.search.columns.rows import renumbered, seen
-from makoredis.search.index import Floats, Mask, Places
 
 
 def is_between(values: Floats, low: float, high: float, excludes_low: bool, excludes_high: bool) -> Mask:

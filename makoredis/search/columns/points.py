@@ -6,8 +6,8 @@ from typing import Final
 
 import numpy as np
 
+from makoredis.search.arrays import Places
 from makoredis.search.columns.rows import renumbered, seen
-from makoredis.search.index import Places
 
 _EARTH_RADIUS: Final = 6372797.560856
 """In metres, as Redis has it."""

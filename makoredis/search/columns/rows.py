@@ -7,7 +7,7 @@ from array import array
 
 import numpy as np
 
-from makoredis.search.index import Mask, Places
+from makoredis.search.arrays import Mask, Places
 
 
 def seen(places: "array[int]") -> Places:

@@ -7,8 +7,8 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from makoredis.search.arrays import Places
 from makoredis.search.columns.rows import renumbered, seen
-from makoredis.search.index import Places
 from makoredis.search.shapes.solids import Solid, Vectors, View, are_related
 
 _SHAPE_BYTES: Final = 500

@@ -5,9 +5,9 @@ from collections.abc import Callable, Iterable, Sequence
 
 import numpy as np
 
+from makoredis.search.arrays import Mask, Places
 from makoredis.search.columns.rows import renumbered, seen
 from makoredis.search.definition import Attribute
-from makoredis.search.index import Mask, Places
 
 _TAG_BYTES = 200
 """What a tag takes without its text and places."""

@@ -13,11 +13,10 @@ from typing import Final
 
 import numpy as np
 
+from makoredis.search.arrays import Floats, Places, firsts, spread
 from makoredis.search.columns.elements import Rows, floats, is_whole, rows_of, stored
 from makoredis.search.columns.rows import renumbered, seen
 from makoredis.search.definition import VectorForm
-from makoredis.search.index import Floats, Places
-from makoredis.search.text.stretches import firsts, spread
 
 _COMPONENTS_AT_ONCE: Final = 1 << 16
 

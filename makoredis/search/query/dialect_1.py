@@ -7,7 +7,7 @@ from makoredis.search.query.grammar import Draft, Grammar, Operands, unescaped
 from makoredis.search.query.nodes import Affix, Everything, Node, Phrase, Tags, Term
 from makoredis.search.query.options import QueryOptions
 from makoredis.search.query.tokens import DIALECT_1, Token
-from makoredis.search.text.words import lower_case
+from makoredis.search.words import lower_case
 
 _FIELD_STRENGTH: Final = 15
 _WORDS: Final = ("word", "number")

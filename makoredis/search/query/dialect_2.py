@@ -29,7 +29,7 @@ from makoredis.search.query.nodes import (
 )
 from makoredis.search.query.options import QueryOptions
 from makoredis.search.query.tokens import DIALECT_2, Token
-from makoredis.search.text.words import lower_case
+from makoredis.search.words import lower_case
 from resp.numbers import strtod
 
 _FIELD_STRENGTH: Final = 14

@@ -31,7 +31,7 @@ from makoredis.search.query.nodes import (
 )
 from makoredis.search.query.options import QueryOptions
 from makoredis.search.query.tokens import Token, tokenize
-from makoredis.search.text.words import lower_case, stop_words_of
+from makoredis.search.words import lower_case, stop_words_of
 from resp.numbers import strtod
 
 _DEPTH_MAX: Final = 200

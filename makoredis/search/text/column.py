@@ -7,12 +7,12 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 from weakref import proxy
 
+from makoredis.search.arrays import Places
 from makoredis.search.definition import Attribute, Definition
-from makoredis.search.index import Places
 from makoredis.search.text.entries import entries_in_text, synonyms_of
 from makoredis.search.text.texts import Texts
 from makoredis.search.text.vocabulary import Vocabulary
-from makoredis.search.text.words import stop_words_of, words_of
+from makoredis.search.words import stop_words_of, words_of
 
 _WEIGHT_MAX: Final = 255
 """So that counts have room enough for the longest texts that there may be."""

@@ -5,8 +5,7 @@ from typing import Final
 
 import numpy as np
 
-from makoredis.search.index import Floats, Mask, Places
-from makoredis.search.text.stretches import firsts
+from makoredis.search.arrays import Floats, Mask, Places, firsts
 from makoredis.search.text.texts import Texts
 
 _NOWHERE: Final = np.zeros(0, np.intp)

@@ -11,7 +11,7 @@ from typing import Final
 from makoredis.base.errors import ClientError
 from makoredis.search.definition import Attribute, Definition, Kind
 from makoredis.search.query.nodes import Term
-from makoredis.search.text.words import lower_case
+from makoredis.search.words import lower_case
 
 SIGNS: Final = ("+", "<", "~")
 """With what entries begin that are no words."""

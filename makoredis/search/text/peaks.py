@@ -9,7 +9,8 @@ from typing import Final
 
 import numpy as np
 
-from makoredis.search.text.stretches import Numbers, Places, spread
+from makoredis.search.arrays import Places, spread
+from makoredis.search.text.stretches import Numbers
 
 _LOOK_BITS, _SHARE_BITS = 12, 8
 LOOK_MAX: Final = 1 << _LOOK_BITS

@@ -7,8 +7,9 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from makoredis.search.arrays import Places, spread
+
 Numbers = NDArray[np.uint32]
-Places = NDArray[np.intp]
 
 _LAST: Final = np.uint32(2**32 - 1)
 """Behind all words, so that there is one wherever something is looked for."""
@@ -58,19 +59,3 @@ class Stretch:
     def memory_bytes(self) -> int:
         """About how much it takes."""
         return 8 * (self.size + len(self._words))
-
-
-def firsts(ordered: Places) -> Places:
-    """Where the first of each of some numbers is that are in order."""
-    is_first = np.ones(len(ordered), np.bool_)
-    np.not_equal(ordered[1:], ordered[:-1], out=is_first[1:])
-    return is_first.nonzero()[0]
-
-
-def spread(begins: Places, ends: Places) -> Places:
-    """All numbers of several ranges, one range after the other."""
-    if len(begins) == 1:
-        return np.arange(begins[0], ends[0])
-    sizes = ends - begins
-    found: Places = np.arange(sizes.sum()) + np.repeat(begins - np.cumsum(sizes) + sizes, sizes)
-    return found

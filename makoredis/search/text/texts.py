@@ -10,12 +10,10 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 import numpy as np
-from numpy.typing import NDArray
 
+from makoredis.search.arrays import Floats, Places, spread
 from makoredis.search.text.peaks import LOOK_MAX, Peaks
-from makoredis.search.text.stretches import Numbers, Places, Stretch, spread
-
-Floats = NDArray[np.float64]
+from makoredis.search.text.stretches import Numbers, Stretch
 
 _STRETCH_WORDS: Final = 1 << 18
 """A stretch has no more, as everybody waits while it is made."""

@@ -8,7 +8,6 @@ import numpy as np
 import pytest
 
 from makoredis.base.errors import ClientError
-from makoredis.search.columns import column_of
 from makoredis.search.definition import Attribute, Definition, Kind, VectorForm
 from makoredis.search.index import Document, SearchIndex
 from makoredis.search.matching import Matching
@@ -19,7 +18,7 @@ from makoredis.search.query.nodes import Affix, Circle, Missing, Modifiers, Near
 def index_of(documents: Sequence[Sequence[Any]], kind: Kind, **options: Any) -> SearchIndex:
     """One with an attribute `a`; documents are called 0, 1 and so on."""
     definition = Definition(b"idx", attributes=[Attribute(b"a", b"a", kind, **options)])
-    index = SearchIndex(definition, column_of, lambda key, number: [])
+    index = SearchIndex(definition, lambda key, number: [])
     for number, values in enumerate(documents):
         index.put(Document(b"%d" % number, [values]))
     return index

@@ -5,7 +5,7 @@ from random import Random
 import numpy as np
 import pytest
 
-from makoredis.search.columns import column_of, numbers
+from makoredis.search.columns import numbers
 from makoredis.search.definition import Attribute, Definition, Kind
 from makoredis.search.index import Document, SearchIndex
 from makoredis.search.matching import Matching
@@ -22,7 +22,7 @@ ATTRIBUTES = [
 
 def _index(rng: Random, numbers_max: int) -> SearchIndex:
     """One in which documents have changed, and some are gone."""
-    index = SearchIndex(Definition(b"idx", attributes=ATTRIBUTES), column_of, lambda key, number: [])
+    index = SearchIndex(Definition(b"idx", attributes=ATTRIBUTES), lambda key, number: [])
     for _ in range(900):
         texts = [" ".join(f"word{int(rng.expovariate(0.1))}" for _ in range(rng.randrange(5))) for _ in range(2)]
         tags = [f"t{rng.randrange(60)},t{rng.randrange(3)}"]

@@ -7,7 +7,7 @@ import pytest
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.search.results import expanded
-from makoredis.search.patterns import matcher
+from makoredis.search.matching.patterns import matcher
 from makoredis.search.query.nodes import Wildcard
 from resp.replies import Double
 from tests.unit.commands.test_search_aggregate import run as run

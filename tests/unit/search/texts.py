@@ -1,6 +1,5 @@
 """Small indexes over texts."""
 
-from makoredis.search.columns import column_of
 from makoredis.search.definition import Attribute, Definition, Kind
 from makoredis.search.index import Document, SearchIndex
 
@@ -11,7 +10,7 @@ def index_of_texts(
     """An index of documents with a text for each attribute; without a definition there is one, `text`."""
     made = definition or Definition(b"idx", attributes=[Attribute(b"text", b"text", Kind.TEXT)])
     values = {key: (each,) if isinstance(each, str) else each for key, each in texts.items()}
-    index = SearchIndex(made, column_of, lambda key, number: [values[key][number]])
+    index = SearchIndex(made, lambda key, number: [values[key][number]])
     for key, each in values.items():
         index.put(Document(key, [[text] for text in each], language=language))
     return index

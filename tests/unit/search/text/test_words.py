@@ -5,7 +5,7 @@ import pytest
 from makoredis.search.definition import Attribute, Definition, Kind
 from makoredis.search.query.nodes import Modifiers, Term
 from makoredis.search.text.entries import entries_in_text, entries_of_term
-from makoredis.search.text.words import stop_words_of, words_of, words_with_places
+from makoredis.search.words import stop_words_of, words_of, words_with_places
 
 
 @pytest.mark.parametrize(

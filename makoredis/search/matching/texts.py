@@ -4,10 +4,10 @@ import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from makoredis.search.index import Mask, Places
+from makoredis.search.arrays import Mask, Places
+from makoredis.search.matching.closeness import close
+from makoredis.search.matching.expansion import Words, entries_of, forms_of, means_more
 from makoredis.search.query import nodes
-from makoredis.search.text.closeness import close
-from makoredis.search.text.expansion import Words, entries_of, forms_of, means_more
 
 if TYPE_CHECKING:
     from makoredis.search.matching import Matching

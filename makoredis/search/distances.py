@@ -2,9 +2,10 @@
 
 import numpy as np
 
+from makoredis.search.arrays import Floats, Places
 from makoredis.search.evidence import Evidence, Leaf
-from makoredis.search.index import Floats, Places, SearchIndex
-from makoredis.search.text.expansion import forms_of
+from makoredis.search.index import SearchIndex
+from makoredis.search.matching.expansion import forms_of
 from makoredis.search.text.texts import DOCUMENT_BITS
 
 _FAR = 1 << DOCUMENT_BITS

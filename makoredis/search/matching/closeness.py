@@ -7,9 +7,10 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from makoredis.search.index import Mask, Places, SearchIndex
+from makoredis.search.arrays import Mask, Places
+from makoredis.search.index import SearchIndex
+from makoredis.search.matching.expansion import entries_of, forms_of, is_words
 from makoredis.search.query import nodes
-from makoredis.search.text.expansion import entries_of, forms_of, is_words
 from makoredis.search.text.texts import DOCUMENT_BITS, Texts
 
 

@@ -13,11 +13,11 @@ import numpy as np
 
 from makoredis.base.record import record
 from makoredis.search.index import SearchIndex
+from makoredis.search.matching.expansion import entries_of, is_words
 from makoredis.search.query import nodes
 from makoredis.search.query.nodes import Node
 from makoredis.search.text.column import TextColumn
-from makoredis.search.text.expansion import entries_of, is_words
-from makoredis.search.text.words import SEPARATORS, words_with_places
+from makoredis.search.words import SEPARATORS, words_with_places
 
 _GAP_MAX: Final = 8
 """Words that are further from each other are in different pieces."""

@@ -7,12 +7,12 @@ import numpy as np
 
 from makoredis.search.catalog import decode_dictionary
 from makoredis.search.index import SearchIndex
+from makoredis.search.matching.expansion import text_columns
 from makoredis.search.query import nodes
 from makoredis.search.query.nodes import Node, Term
 from makoredis.search.text.entries import SIGNS
-from makoredis.search.text.expansion import text_columns
 from makoredis.search.text.vocabulary import Lexicon
-from makoredis.search.text.words import lower_case
+from makoredis.search.words import lower_case
 
 
 def terms_of(node: Node) -> Iterator[Term]:

@@ -9,17 +9,16 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import numpy as np
 
 from makoredis.base.errors import ClientError
+from makoredis.search.arrays import Floats, Mask, Places, firsts
 from makoredis.search.columns.numbers import Numbers, is_between
-from makoredis.search.columns.options import check_options
 from makoredis.search.columns.points import Points
 from makoredis.search.columns.shapes import Shapes
 from makoredis.search.columns.tags import Tags
 from makoredis.search.columns.vectors import Vectors
-from makoredis.search.index import Floats, Mask, Places
-from makoredis.search.patterns import byte_length, matcher
+from makoredis.search.matching.patterns import byte_length, matcher
+from makoredis.search.matching.vector_options import check_options
 from makoredis.search.query import nodes
 from makoredis.search.shapes.solids import parse_shape
-from makoredis.search.text.stretches import firsts
 
 if TYPE_CHECKING:
     from makoredis.search.matching import Matching

@@ -2,6 +2,9 @@
 
 What a part of a query finds is a mask. Where it finds few documents, it can say so at once (`few`), and only these are
 looked at for what else is asked of them: most queries are small.
+
+`texts` answers the nodes about words (over `expansion` and `closeness`), and `attributes` those about other kinds of
+attribute (over `patterns` and `vector_options`).
 """
 
 from collections.abc import Callable, Iterable
@@ -9,14 +12,15 @@ from typing import Any
 
 import numpy as np
 
-from makoredis.search.columns.meanings import AMONG, FEW, MEANINGS
-from makoredis.search.index import Floats, Mask, Places, SearchIndex
+from makoredis.search.arrays import Floats, Mask, Places
+from makoredis.search.index import SearchIndex
+from makoredis.search.matching.attributes import AMONG, FEW, MEANINGS
+from makoredis.search.matching.expansion import text_columns
+from makoredis.search.matching.texts import FEW as FEW_TEXTS
+from makoredis.search.matching.texts import MEANINGS as TEXT_MEANINGS
 from makoredis.search.query import nodes
 from makoredis.search.query.nodes import Node
 from makoredis.search.text.counts import Counts
-from makoredis.search.text.expansion import text_columns
-from makoredis.search.text.matching import FEW as FEW_TEXTS
-from makoredis.search.text.matching import MEANINGS as TEXT_MEANINGS
 
 
 class Matching:

@@ -7,12 +7,12 @@ from typing import TypeAlias, TypeGuard
 import numpy as np
 
 from makoredis.search.index import SearchIndex
-from makoredis.search.patterns import byte_length
+from makoredis.search.matching.patterns import byte_length
 from makoredis.search.query import nodes
 from makoredis.search.text.column import TextColumn
 from makoredis.search.text.entries import entries_of_term
 from makoredis.search.text.vocabulary import Lexicon, Look
-from makoredis.search.text.words import lower_case
+from makoredis.search.words import lower_case
 
 Words: TypeAlias = nodes.Term | nodes.Affix | nodes.Wildcard | nodes.Fuzzy
 """Nodes that mean one word of a text, whichever it is."""
