@@ -30,9 +30,9 @@ EXPOSE 6380
 # The server writes there which address and port it was given, by its options or its file, and the check asks it there.
 # Any answer will do: a server that asks for a password is alive.
 ENV MAKOREDIS_ADDRESS_FILE=/tmp/makoredis-address
-HEALTHCHECK --interval=10s --timeout=3s --start-period=60s CMD ["python", "-m", "makoredis.admin.ping"]
+HEALTHCHECK --interval=10s --timeout=3s --start-period=60s CMD ["python", "-m", "makoredis.boot.ping"]
 
-# Where the data is if neither an argument nor a file says otherwise (makoredis/admin/start/data_path.py).
+# Where the data is if neither an argument nor a file says otherwise (makoredis/boot/setup/data_path.py).
 ENV MAKOREDIS_VOLUME=/data
 ENTRYPOINT ["makoredis"]
 CMD ["--bind", "0.0.0.0", "--port", "6380", "--dir", "/data"]

@@ -119,7 +119,7 @@ def installed_makoredis() -> list[str]:
 
 
 def installed_makoctl() -> list[str]:
-    return [sys.executable, "-P", "-m", "makoredis.admin.makoctl"]
+    return [sys.executable, "-P", "-c", "from makoredis.__main__ import makoctl; raise SystemExit(makoctl())"]
 
 
 @contextmanager

@@ -11,29 +11,6 @@ from functools import partial
 from importlib import import_module
 from pathlib import Path
 
-from makoredis.admin.damage.self_repair import DAMAGE_VARIABLE, SelfRepair, restart
-from makoredis.admin.peers.calls import Stopped
-from makoredis.admin.start import workers
-from makoredis.admin.start.check_config import describe
-from makoredis.admin.start.data_path import (
-    directory_in_use,
-    expanded,
-    is_beside_redis_files,
-    own_directory,
-    volume_or,
-    within_redis_dir,
-)
-from makoredis.admin.start.decision import Content, Outcome, Peers, Refusal, Request, content_of, decide, withdrawal
-from makoredis.admin.start.first_start import mark_append_only_file, names_files
-from makoredis.admin.start.joining import NEEDS_FACTOR, Joiner, read_seeds
-from makoredis.admin.start.launcher import launch
-from makoredis.admin.start.lookout import Lookout
-from makoredis.admin.start.member import Member, configured, describes_cluster, founder, inherit
-from makoredis.admin.start.repair import Repair, advice, check_room, recorded
-from makoredis.admin.start.serving import holding_ports, serve
-from makoredis.admin.start.settings import configure, labels_of
-from makoredis.admin.start.survivor import carry_on
-from makoredis.admin.start.worker_setup import WORKERS_MAX
 from makoredis.base import console
 from makoredis.base.addresses import Address
 from makoredis.base.config import (
@@ -49,6 +26,29 @@ from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import record
+from makoredis.boot.damage.self_repair import DAMAGE_VARIABLE, SelfRepair, restart
+from makoredis.boot.join.joining import NEEDS_FACTOR, Joiner, read_seeds
+from makoredis.boot.join.lookout import Lookout
+from makoredis.boot.join.repair import Repair, advice, check_room, recorded
+from makoredis.boot.offline.survivor import carry_on
+from makoredis.boot.processes import workers
+from makoredis.boot.processes.launcher import launch
+from makoredis.boot.processes.worker_setup import WORKERS_MAX
+from makoredis.boot.setup.data_path import (
+    directory_in_use,
+    expanded,
+    is_beside_redis_files,
+    own_directory,
+    volume_or,
+    within_redis_dir,
+)
+from makoredis.boot.setup.decision import Content, Outcome, Peers, Refusal, Request, content_of, decide, withdrawal
+from makoredis.boot.setup.first_start import mark_append_only_file, names_files
+from makoredis.boot.setup.member import Member, configured, describes_cluster, founder, inherit
+from makoredis.boot.setup.settings import configure, labels_of
+from makoredis.boot.start.check_config import describe
+from makoredis.boot.start.peer_calls import Stopped
+from makoredis.boot.start.serving import holding_ports, serve
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.settings import NodeSettings
 from makoredis.server.config.config import Config
@@ -91,13 +91,13 @@ class _Start:
 
 
 _TOOLS = {
-    "demo": "makoredis.admin.start.demo",
-    "example": "makoredis.admin.start.examples",
-    "export": "makoredis.admin.from_redis.rdb_tool",
-    "follow": "makoredis.admin.from_redis.follow",
-    "import": "makoredis.admin.from_redis.rdb_tool",
+    "demo": "makoredis.admin.demo",
+    "example": "makoredis.admin.examples",
+    "export": "makoredis.admin.tools.rdb_tool",
+    "follow": "makoredis.admin.tools.follow",
+    "import": "makoredis.admin.tools.rdb_tool",
     "init": "makoredis.admin.init.command",
-    "salvage": "makoredis.admin.damage.salvage",
+    "salvage": "makoredis.boot.offline.salvage",
 }
 """The module of each subcommand. It is imported only for that, which saves a server memory."""
 

@@ -24,7 +24,7 @@ from tempfile import NamedTemporaryFile
 from tools.server_command import ROOT, is_current
 
 MAKOREDIS = "import sys; from makoredis.command_line import main; sys.exit(main())"
-MAKOCTL = "import sys; from makoredis.admin.makoctl import main; sys.exit(main())"
+MAKOCTL = "import sys; from makoredis.admin.ctl.makoctl import main; sys.exit(main())"
 RUN_SECONDS = 120.0
 _CLONE_NEWNET = 0x40000000
 _libc = ctypes.CDLL(None, use_errno=True)

@@ -2,16 +2,16 @@
 
 import gc
 
-import makoredis.admin.archive.archiver
-import makoredis.admin.archive.restore
-import makoredis.admin.damage.salvage
-import makoredis.admin.feed.printing
-import makoredis.admin.from_redis.follow
-import makoredis.admin.from_redis.rdb_tool
-import makoredis.admin.makoctl
-import makoredis.admin.standby.switchover
+import makoredis.admin.ctl.makoctl
+import makoredis.admin.tools.follow
+import makoredis.admin.tools.rdb_tool
+import makoredis.boot.offline.salvage
 import makoredis.command_line
-import makoredis.commands.search.windows  # noqa: F401
+import makoredis.commands.search.windows
+import makoredis.copying.archive.archiver
+import makoredis.copying.archive.restore
+import makoredis.copying.feed.printing
+import makoredis.copying.standby.switchover  # noqa: F401
 from makoredis.commands.lua.interpreter import Interpreter
 from makoredis.server.lookup.routes import Routes
 

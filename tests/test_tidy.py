@@ -27,14 +27,20 @@ LAYERS = {
     "upgrade": 4,
     "cluster": 5,
     "server": 6,
-    "admin": 7,
-    "command_line": 8,
-    "__main__": 9,
-    "library": 9,
-    "pytest_plugin": 10,
+    "client": 7,
+    "health": 8,
+    "copying": 9,
+    "web": 10,
+    "boot": 11,
+    "admin": 12,
+    "command_line": 13,
+    "__main__": 14,
+    "library": 14,
+    "pytest_plugin": 15,
 }
 """Imports point to lower numbers, or stay within the package. Packages of one number never import each other."""
 
+PROGRAMS = ("client", "health", "copying", "web", "boot", "admin")
 PURE = ("data", "consensus", "fastpath", "placement", "search", "txn", "commands")
 IMPURE_MODULES = {
     "asyncio",
@@ -213,7 +219,7 @@ def test_only_the_engine_knows_leveldb() -> None:
     [
         (r"IDENTITY_FILE|identity\.(json|new)", "makoredis/storage/directory.py"),
         (r"Intent\.\w+\.value|intent_files|-unfinished", "makoredis/storage/directory.py"),
-        (r"MEMBER_FILE|member\.json", "makoredis/admin/start/member.py"),
+        (r"MEMBER_FILE|member\.json", "makoredis/boot/setup/member.py"),
     ],
 )
 def test_the_files_of_a_start_have_one_writer(file: str, owner: str) -> None:
@@ -363,7 +369,7 @@ def test_what_the_architecture_names_is_there() -> None:
     assert not missing, sorted(missing)
 
 
-@pytest.mark.parametrize("package", ["server", "cluster", "txn", "admin"])
+@pytest.mark.parametrize("package", ["server", "cluster", "txn", *PROGRAMS])
 def test_folders_stay_small_and_name_all_their_files(package: str) -> None:
     for index in (ROOT / "makoredis" / package).rglob("__init__.py"):
         folder = index.parent
@@ -416,7 +422,7 @@ def _callbacks_set_later(path: Path) -> Iterator[tuple[int, str]]:
 
 
 def test_collaborators_arrive_through_constructors() -> None:
-    paths = _files("makoredis/cluster", "makoredis/server", "makoredis/admin", "makoredis/library")
+    paths = _files(*(f"makoredis/{package}" for package in ("cluster", "server", *PROGRAMS, "library")))
     found = [(f"{_name(path)}:{line}", name) for path in paths for line, name in _callbacks_set_later(path)]
     assert [each for each in found if each[1] not in SET_LATER] == []
     assert set(SET_LATER) <= {name for _, name in found}, "an exception that is not needed any more"

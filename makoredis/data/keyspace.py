@@ -240,7 +240,7 @@ class Keyspace:
 
     def release(self) -> None:
         """Frees the keys and indexes when it is out of use. The search engine refers back to the keyspace, and that
-        cycle would keep both for ever (`makoredis.admin.start.collector`)."""
+        cycle would keep both for ever (`makoredis.boot.start.collector`)."""
         for database in self.distinct():
             database.exchange(Database(database.id))
         self.search = self.changes = self.staged = self.outgoing = None

@@ -1,4 +1,4 @@
-"""`Database.changes`: the change feed (`admin.feed`), over connections that are made as the library's others are."""
+"""`Database.changes`: the change feed (`copying.feed`), over connections that are made as the library's others are."""
 
 import logging
 import socket
@@ -9,10 +9,10 @@ from typing import Any, Self
 
 import redis
 
-from makoredis.admin.archive.archive import Stopped
-from makoredis.admin.common.wire import Address, Failed, Refused
-from makoredis.admin.feed.feed import Change, Feed, Lost, Subscription, Unreachable, consumer_name
 from makoredis.base.record import record
+from makoredis.client.wire import Address, Failed, Refused
+from makoredis.copying.archive.archive import Stopped
+from makoredis.copying.feed.feed import Change, Feed, Lost, Subscription, Unreachable, consumer_name
 from makoredis.library.errors import DatabaseError, PositionLost, Unavailable
 from makoredis.library.transport import CommandTransport
 

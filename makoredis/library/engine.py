@@ -28,19 +28,19 @@ import numpy
 import redis
 import trio
 
-from makoredis.admin.damage.self_repair import SelfRepair
-from makoredis.admin.start import member
-from makoredis.admin.start.data_path import directory_in_use, expanded
-from makoredis.admin.start.serving import start
-from makoredis.admin.web.recorder import Recorder
 from makoredis.base.addresses import address_text
 from makoredis.base.config import ConfigError, FileConfig, NodeConfig, load_config
 from makoredis.base.console import Console
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import ShardId
 from makoredis.base.loop_clock import UptimeClock
+from makoredis.boot.damage.self_repair import SelfRepair
+from makoredis.boot.setup import member
+from makoredis.boot.setup.data_path import directory_in_use, expanded
+from makoredis.boot.start.serving import start
 from makoredis.cluster.settings import NodeSettings
 from makoredis.data.access import Access
+from makoredis.health.recorder import Recorder
 from makoredis.library.errors import DatabaseError
 from makoredis.library.forking import kept_from_children, open_files
 from makoredis.library.transport import CommandTransport
@@ -54,7 +54,7 @@ from makoredis.server.server import Server
 from makoredis.storage.directory import DataDirectory, worker_directories
 
 if TYPE_CHECKING:
-    from makoredis.admin.web.listener import Web
+    from makoredis.web.listener import Web
 
 StrPath = str | os.PathLike[str]
 

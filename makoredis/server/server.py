@@ -142,7 +142,7 @@ from resp.replies import Reply
 
 
 class Reporter(Protocol):
-    """Exchanges reports on the cluster with the other nodes (`makoredis.admin.web.recorder`)."""
+    """Exchanges reports on the cluster with the other nodes (`makoredis.health.recorder`)."""
 
     def receivers(self) -> dict[type, Callable[[NodeId, Any], None]]:
         """Its entries in the table of peer messages."""

@@ -27,7 +27,7 @@ TASKS = ["load", "writes", "restart after kill -9", "backup", "replace a replica
 @pytest.mark.release
 @pytest.mark.parametrize("name", ["replicas", *(pytest.param(name, marks=pytest.mark.long) for name in SINGLE)])
 def test_a_deployment_goes_through_all_tasks(name):
-    makoctl = shlex.join([sys.executable, "-m", "makoredis.admin.makoctl"])
+    makoctl = shlex.join([sys.executable, "-m", "makoredis.admin.ctl.makoctl"])
     done = makobench("size", "--deployment", name, "--makoctl", makoctl, *TINY)
     assert done.returncode == 0, done.stderr
     rows = re.findall(r"^\| ([a-z].*?) +\| +[\d.]+ \|.*\| +[\d,]+ \|$", done.stdout, re.MULTILINE)

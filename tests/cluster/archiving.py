@@ -10,13 +10,13 @@ from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
 from typing import Any
 
-from makoredis.admin.archive.moments import moment_text, parse_moment
 from makoredis.admin.ctl.makoctl import main
+from makoredis.copying.archive.moments import moment_text, parse_moment
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Node, wait_for
 from tests.forked_process import MAKOCTL, ForkedProcess, start_forked
 
 QUICK = (
-    "from makoredis.admin.archive import archiver, follower; "
+    "from makoredis.copying.archive import archiver, follower; "
     f"archiver.ROUND_SECONDS = 0.1; archiver.LEASE_SECONDS = 3; follower.GAP_SECONDS_MIN = 0.5; {MAKOCTL}"
 )
 

@@ -62,6 +62,12 @@ def run_python(tree: Path, *words: object) -> str:
     return done.stdout
 
 
+def run_makoctl(tree: Path, *words: object) -> str:
+    """The output of the makoctl in a tree. Its module has moved between releases."""
+    module = "makoctl" if (tree / "makoredis/admin/makoctl.py").exists() else "ctl.makoctl"
+    return run_python(tree, "-m", f"makoredis.admin.{module}", *words)
+
+
 class UpgradableNode(Node):
     """A node that runs the release or the present code, on the same files."""
 

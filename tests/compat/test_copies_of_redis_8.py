@@ -8,8 +8,8 @@ from random import Random
 import pytest
 import redis
 
-from makoredis.admin.from_redis import export
 from makoredis.commands.vectors.dumps import IN_BLOCK_MAX
+from makoredis.copying.from_redis import export
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.payload import dump, restore
 from makoredis.data.values.vector_set import Quantization, Vector, VectorForm, VectorSet

@@ -122,10 +122,11 @@ def test_a_redis_without_sentinels_is_cut_over_if_the_tool_may(new_server, tmp_p
 
 KILLED_AT = """
 import os, signal, sys
-from makoredis.admin.from_redis import follow
+from makoredis.admin.tools.follow import main
+from makoredis.copying.from_redis import follow
 step, tool = follow.{0}, os.getpid()
 follow.{0} = lambda *a, **k: os.killpg(0, signal.SIGKILL) if os.getpid() == tool else step(*a, **k)
-follow.main(sys.argv[1:])
+main(sys.argv[1:])
 """
 
 

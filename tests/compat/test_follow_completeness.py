@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 import redis
 
-from makoredis.admin.common.wire import Address, Failed
-from makoredis.admin.from_redis.rdb_tool import import_file
-from makoredis.admin.from_redis.replay import Replay
+from makoredis.admin.tools.rdb_tool import import_file
+from makoredis.client.wire import Address, Failed
+from makoredis.copying.from_redis.replay import Replay
 from tests.cluster.processes import ServerProcess, wait_for
 from tests.compat.test_follow import following, told
 from tests.compat.test_rdb_tool import LIBRARY, client, real_server

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import redis
 
-from makoredis.admin.from_redis.export import dumps
+from makoredis.copying.from_redis.export import dumps
 from makoredis.data.encoding import encode_value
 from makoredis.data.rdb.file import Entry, Library, Section, read_file
 from makoredis.data.rdb.payload import restore

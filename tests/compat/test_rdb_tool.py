@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 import redis
 
-from makoredis.admin.from_redis import export, rdb_import, rdb_tool
+from makoredis.admin.tools import rdb_tool
+from makoredis.copying.from_redis import export, rdb_import
 from tests.cluster.processes import ServerProcess, wait_for
 from tests.forked_process import run_forked as run
 from tools.ports import free_ports

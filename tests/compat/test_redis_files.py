@@ -15,7 +15,7 @@ import pytest
 import redis
 
 from makoredis.admin.ctl.makoctl import main as makoctl
-from makoredis.admin.start.first_start import take_place_of_redis
+from makoredis.boot.setup.first_start import take_place_of_redis
 from makoredis.data.rdb.file import Entry, read_file
 from makoredis.server.config.config import Config
 from makoredis.server.config.redis_conf import RedisConf

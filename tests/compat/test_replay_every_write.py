@@ -12,10 +12,10 @@ from random import Random
 import pytest
 import redis
 
-from makoredis.admin.common.wire import Address, Failed, Wire
-from makoredis.admin.from_redis.append_only import replay_commands
-from makoredis.admin.from_redis.replay import Replay
-from makoredis.admin.from_redis.verify import verify
+from makoredis.client.wire import Address, Failed, Wire
+from makoredis.copying.from_redis.append_only import replay_commands
+from makoredis.copying.from_redis.replay import Replay
+from makoredis.copying.from_redis.verify import verify
 from tests.compat import test_random_documented as documented
 from tests.compat.newer_servers import program
 from tests.compat.test_rdb_tool import real_server

@@ -6,7 +6,7 @@ from contextlib import closing
 
 import pytest
 
-from makoredis.admin.start.data_path import own_directory
+from makoredis.boot.setup.data_path import own_directory
 from makoredis.server.config.parameters import ParameterTable
 from makoredis.server.transfer.redis_files import marks_of, write_known
 from makoredis.storage.directory import OWNER_FILE, DataDirectory

@@ -13,13 +13,13 @@ from types import SimpleNamespace
 import pytest
 import redis
 
-from makoredis.admin.common.wire import Address, Failed
-from makoredis.admin.from_redis import rdb_tool
-from makoredis.admin.from_redis.rdb_import import batches_of
-from makoredis.admin.from_redis.replay import Replay
-from makoredis.admin.from_redis.takeover import KEPT_MAX
-from makoredis.admin.from_redis.verify import verify
-from makoredis.admin.loader.target import Target
+from makoredis.admin.tools import rdb_tool
+from makoredis.client.wire import Address, Failed
+from makoredis.copying.from_redis.rdb_import import batches_of
+from makoredis.copying.from_redis.replay import Replay
+from makoredis.copying.from_redis.takeover import KEPT_MAX
+from makoredis.copying.from_redis.verify import verify
+from makoredis.copying.loader.target import Target
 from makoredis.data.rdb import listpack, types
 from resp.encode import encode_command
 from resp.parser import RequestParser

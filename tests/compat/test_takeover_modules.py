@@ -7,10 +7,10 @@ from contextlib import closing
 
 import pytest
 
-from makoredis.admin.common.wire import Failed
-from makoredis.admin.from_redis.aof_import import import_parts
-from makoredis.admin.from_redis.indexes import SourceIndexes
-from makoredis.admin.from_redis.replay import Replay
+from makoredis.admin.tools.aof_import import import_parts
+from makoredis.client.wire import Failed
+from makoredis.copying.from_redis.indexes import SourceIndexes
+from makoredis.copying.from_redis.replay import Replay
 from tests.compat import test_takeover
 from tests.compat.test_follow import OF_SEARCH, following
 from tests.compat.test_follow_completeness import stop

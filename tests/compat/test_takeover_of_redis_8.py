@@ -5,8 +5,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from makoredis.admin.from_redis.aof_import import import_parts
-from makoredis.admin.loader.requests import requests_of
+from makoredis.admin.tools.aof_import import import_parts
+from makoredis.copying.loader.requests import requests_of
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb import listpack, types
 from makoredis.data.rdb.file import Entry

@@ -4,10 +4,10 @@ from contextlib import closing
 
 import pytest
 
-from makoredis.admin.common.wire import Failed
-from makoredis.admin.from_redis.rdb_import import Import
-from makoredis.admin.from_redis.source_keys import SourceKeys
-from makoredis.admin.loader.target import Target
+from makoredis.client.wire import Failed
+from makoredis.copying.from_redis.rdb_import import Import
+from makoredis.copying.from_redis.source_keys import SourceKeys
+from makoredis.copying.loader.target import Target
 from tests.cluster.processes import wait_for
 from tests.compat import test_takeover, test_takeover_identity
 from tests.compat.takeovers import real_cluster

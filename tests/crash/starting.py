@@ -11,10 +11,12 @@ from unittest.mock import Mock, patch
 import msgspec
 
 from makoredis import command_line
-from makoredis.admin.damage.self_repair import DAMAGE_VARIABLE
-from makoredis.admin.damage.waiting import Waiting
-from makoredis.admin.start import joining, repair, serving, survivor
-from makoredis.admin.start.repair import Repair
+from makoredis.boot.damage.self_repair import DAMAGE_VARIABLE
+from makoredis.boot.damage.waiting import Waiting
+from makoredis.boot.join import joining, repair
+from makoredis.boot.join.repair import Repair
+from makoredis.boot.offline import survivor
+from makoredis.boot.start import serving
 from makoredis.cluster.balancer.damage import NO_MEMBER
 from makoredis.cluster.membership.joining import Offer, Roster
 from makoredis.cluster.membership.members import notes_of

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 import redis
 
-from makoredis.admin.common.wire import Address, Wire
+from makoredis.client.wire import Address, Wire
 from makoredis.data.config import DataConfig
 from makoredis.data.encoding import encode_value
 from makoredis.data.rdb.payload import dump, restore

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from makoredis.admin.ctl import makoctl
-from makoredis.admin.damage import salvage
+from makoredis.boot.offline import salvage
 from tests.cluster.damage.test_flipped_bit import compact, flip
 from tests.cluster.processes import ServerProcess
 from tests.conftest import ServerFactory

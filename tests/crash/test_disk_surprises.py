@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from makoredis.admin.from_redis import rdb_tool
+from makoredis.admin.tools import rdb_tool
 from makoredis.base.ids import NodeId
 from makoredis.storage.disk import DiskState, DiskThread, Durability
 from makoredis.storage.errors import DiskFull, FilesDeleted

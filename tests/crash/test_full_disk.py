@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from makoredis.admin.from_redis import rdb_tool
+from makoredis.admin.tools import rdb_tool
 from tests.cluster.archiving import ctl
 from tests.cluster.processes import ServerProcess
 from tests.conftest import ServerFactory

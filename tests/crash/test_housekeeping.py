@@ -9,7 +9,7 @@ import sys
 import pytest
 import redis
 
-from makoredis.admin.from_redis import rdb_tool
+from makoredis.admin.tools import rdb_tool
 from makoredis.storage.space import DiskSpace
 from tests.cluster.processes import Cluster
 from tests.crash.test_full_disk import MIB, accepts, fill, small_disk, wait_for  # noqa: F401 - a fixture

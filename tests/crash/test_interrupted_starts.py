@@ -18,8 +18,8 @@ from unittest.mock import patch
 import pytest
 
 from makoredis import command_line
-from makoredis.admin.start.decision import Outcome, decide
-from makoredis.admin.start.first_start import STAGING
+from makoredis.boot.setup.decision import Outcome, decide
+from makoredis.boot.setup.first_start import STAGING
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.file import FileWriter
 from makoredis.storage.directory import DataDirectory, intent_files, successor_of

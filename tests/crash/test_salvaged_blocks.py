@@ -9,8 +9,8 @@ from random import Random
 import pytest
 from redis.crc import key_slot
 
-from makoredis.admin.damage import salvage
-from makoredis.admin.damage.removal import shard_ops
+from makoredis.boot.offline import salvage
+from makoredis.boot.offline.removal import shard_ops
 from makoredis.data import blocks
 from makoredis.data.slot_table import POSITION_MAX, position_of
 from makoredis.storage.blocks import Head, block_op

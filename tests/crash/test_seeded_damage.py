@@ -15,7 +15,7 @@ from random import Random
 import pytest
 from redis.crc import key_slot
 
-from makoredis.admin.damage import salvage
+from makoredis.boot.offline import salvage
 from makoredis.storage.errors import DiskFull
 from makoredis.storage.space import DiskSpace
 from tests.cluster.damage.test_flipped_bit import COLD, compact, reasons, saved

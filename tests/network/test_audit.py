@@ -12,7 +12,7 @@ from hashlib import sha256
 import pytest
 import redis
 
-from makoredis.admin.from_redis import rdb_tool
+from makoredis.admin.tools import rdb_tool
 from makoredis.base.config import load_config
 from makoredis.commands.lua.run import script_commands
 from makoredis.server.acl.audit import event_of

@@ -56,7 +56,7 @@ def test_info_and_version_say_whether_compiled_modules_are_loaded(makoredis_serv
 
 def test_a_server_starts_without_numpy_and_the_tools() -> None:
     program = "import sys, makoredis.command_line; makoredis.commands.registry.load(); print(*sys.modules)"
-    assert {"numpy", "makoredis.admin.loader"}.isdisjoint(output_of(sys.executable, "-c", program).split())
+    assert {"numpy", "makoredis.copying.loader"}.isdisjoint(output_of(sys.executable, "-c", program).split())
 
 
 @pytest.mark.skipif(not os.environ.get(REQUIRE_COMPILED), reason=f"{REQUIRE_COMPILED} is not set, as it is in CI")

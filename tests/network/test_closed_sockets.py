@@ -4,7 +4,7 @@ import socket
 import struct
 from contextlib import suppress
 
-from makoredis.admin.start.loading import Loading
+from makoredis.boot.start.loading import Loading
 from makoredis.server.config.config import Config
 from makoredis.server.config.places import Places
 from makoredis.server.net.listeners import Listeners

@@ -16,9 +16,9 @@ from urllib.parse import quote
 
 import pytest
 
-from makoredis.admin.web.api import KEY_BYTES_MAX, VALUE_BYTES_MAX
-from makoredis.admin.web.listener import CONNECTIONS_MAX
-from makoredis.admin.web.session import REPLY_BYTES_MAX
+from makoredis.web.api import KEY_BYTES_MAX, VALUE_BYTES_MAX
+from makoredis.web.listener import CONNECTIONS_MAX
+from makoredis.web.session import REPLY_BYTES_MAX
 from tests.certificates import Authority
 from tests.cluster.processes import ROOT, ServerProcess, wait_for
 from tests.conftest import ServerFactory

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from makoredis.admin.web.session import REPLY_BYTES_MAX
+from makoredis.web.session import REPLY_BYTES_MAX
 from tests.http_client import exchange
 from tests.network.test_http_api import ApiServer, server, shared  # noqa: F401
 

@@ -23,12 +23,12 @@ LISTENS = re.compile(
 )
 OPENERS = {
     "makoredis/server/net/listeners.py": {"clients", "cluster clients", "Sentinel", "Unix socket", "import"},
-    "makoredis/admin/start/workers.py": {"workers"},
+    "makoredis/boot/processes/workers.py": {"workers"},
     "makoredis/cluster/net/inbound.py": {"peers"},
     "makoredis/cluster/node.py": {"peers"},
-    "makoredis/admin/peers/calls.py": {"peers"},
-    "makoredis/admin/web/listener.py": {"HTTP pages", "HTTP API"},
-    "makoredis/admin/feed/replicas.py": {"Redis replicas"},
+    "makoredis/boot/start/peer_calls.py": {"peers"},
+    "makoredis/web/listener.py": {"HTTP pages", "HTTP API"},
+    "makoredis/copying/feed/replicas.py": {"Redis replicas"},
 }
 """These files open listeners, and these rows describe them."""
 PORTS = [each.name for each in fields(NodeConfig) if each.name.endswith("port") and "announce" not in each.name]

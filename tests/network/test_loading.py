@@ -14,13 +14,13 @@ import pytest
 import redis
 
 from makoredis.admin.ctl import makoctl
-from makoredis.admin.from_redis import rdb_tool
+from makoredis.admin.tools import rdb_tool
 from tests.certificates import Authority
 from tests.cluster.processes import ROOT, wait_for
 from tools.ports import free_ports
 
 SLOW_LOAD = """
-from makoredis.admin.start import serving
+from makoredis.boot.start import serving
 open_node = serving.open_node
 def slowly(directory, durability, databases, config, progress, settings, clients):
     progress("loading the checkpoint: 4,096 keys")

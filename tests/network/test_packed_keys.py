@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 import redis
 
-from makoredis.admin.damage import salvage
+from makoredis.boot.offline import salvage
 from makoredis.data.blocks import BLOCK_KEYS
 from makoredis.storage.engine import LevelDbEngine
 from tests.cluster.archiving import ctl

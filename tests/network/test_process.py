@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from makoredis.admin.ping import ADDRESS_FILE
+from makoredis.boot.ping import ADDRESS_FILE
 from tests.conftest import ServerFactory
 from tests.network.test_limits import wait_for
 from tools.ports import free_ports

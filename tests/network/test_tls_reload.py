@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from makoredis.admin.common.tls_options import tls_of
-from makoredis.admin.common.wire import Address, Refused, Wire
+from makoredis.admin.options.tls_options import tls_of
+from makoredis.client.wire import Address, Refused, Wire
 from tests.certificates import Authority
 from tools.ports import free_ports
 

@@ -12,8 +12,8 @@ import redis
 
 from makobench.options import parser as makobench_parser
 from makobench.target import from_urls
-from makoredis.admin import ping
-from makoredis.admin.from_redis import rdb_tool
+from makoredis.admin.tools import rdb_tool
+from makoredis.boot import ping
 from tests.cluster.archiving import ctl
 from tests.cluster.processes import ROOT, wait_for
 from tests.forked_process import MAKOCTL, start_forked

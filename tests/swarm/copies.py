@@ -10,8 +10,8 @@ import subprocess
 from base64 import b64decode
 from contextlib import closing
 
-from makoredis.admin.archive.moments import moment_text, parse_moment
-from makoredis.admin.loader.backup_file import BackupFile
+from makoredis.copying.archive.moments import moment_text, parse_moment
+from makoredis.copying.loader.backup_file import BackupFile
 from makoredis.data.rdb.file import Entry, read_file
 from makoredis.storage.directory import read_identity
 from tests.swarm.connection import Connection, ask, read_all

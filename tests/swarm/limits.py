@@ -7,8 +7,9 @@ from functools import cache
 from importlib.machinery import ExtensionFileLoader
 from unittest.mock import patch
 
-from makoredis.admin.damage import salvage  # noqa: F401 - only imported modules are patched, and tools load late
-from makoredis.admin.from_redis import follow, rdb_tool  # noqa: F401
+from makoredis.admin.tools import rdb_tool  # noqa: F401
+from makoredis.boot.offline import salvage  # noqa: F401 - only imported modules are patched, and tools load late
+from makoredis.copying.from_redis import follow  # noqa: F401
 from tools.server_command import ROOT
 
 LIMITS: dict[str, tuple[float, ...]] = {

@@ -166,7 +166,7 @@ class Node(Server):
                 self.process = subprocess.Popen(command, cwd=tree, stdout=log, stderr=log)
             else:
                 size = self.plan["write-buffer"]
-                lower = f"from makoredis.admin.start import serving; serving.WRITE_BUFFER_BYTES = {size}; " * bool(size)
+                lower = f"from makoredis.boot.start import serving; serving.WRITE_BUFFER_BYTES = {size}; " * bool(size)
                 self.process = start_forked(words, self.log_path, program=lower + MAKOREDIS)
 
     def refused_start(self):

@@ -17,15 +17,13 @@ from unittest.mock import patch
 
 from greenlet import getcurrent
 
-from makoredis import admin
-from makoredis.admin.archive.stores import DirectoryStore
-from makoredis.admin.common import wire
+import makoredis
 from makoredis.admin.ctl import makoctl, options
-from makoredis.admin.from_redis import follow, rdb_tool
-from makoredis.admin.web.recorder import Recorder
+from makoredis.admin.tools import follow, rdb_tool
 from makoredis.base.errors import Diverged
 from makoredis.base.levels import LEVEL_MAX, LEVEL_MIN
 from makoredis.base.record import wire_encode
+from makoredis.client import wire
 from makoredis.cluster.directory.slot_migration import Mover
 from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.net.batch_messages import Submit
@@ -33,8 +31,10 @@ from makoredis.cluster.state.budget import UNLIMITED
 from makoredis.cluster.state.capture import Capture
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.consensus.core import ElectionRule
+from makoredis.copying.archive.stores import DirectoryStore
 from makoredis.data.markers import Marked
 from makoredis.data.slot_table import SLOT_TABLE_DB
+from makoredis.health.recorder import Recorder
 from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import ParameterTable
@@ -62,10 +62,10 @@ from tests.swarm.outages import RECOVERY_SECONDS
 from tests.swarm.quorums import Quorums
 from tests.swarm.small_sizes import lower_sizes
 from tests.swarm.strangers import stranger_for
-from tests.swarm.tasks import Event, Program, Task, substitute_threads
+from tests.swarm.tasks import PROGRAMS, Event, Program, Task, substitute_threads
 
-for _module in walk_packages(admin.__path__, "makoredis.admin."):  # the tools import some only when they need them
-    if not _module.name.endswith((".s3", ".sealing")):
+for _module in walk_packages(makoredis.__path__, "makoredis."):  # the tools import some only when they need them
+    if _module.name.startswith(PROGRAMS) and not _module.name.endswith((".s3", ".sealing")):
         import_module(_module.name)
 _parser = cache(options._parser)
 POISON = b"poison"

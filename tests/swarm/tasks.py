@@ -17,6 +17,9 @@ from greenlet import GreenletExit, getcurrent, greenlet
 from tests.sim.cluster.node import BOOT_US, EPOCH_US
 from tests.sim.cluster.system import System
 
+PROGRAMS = tuple(f"makoredis.{name}" for name in ("admin", "boot", "web", "copying", "health", "client"))
+"""The packages above the server."""
+
 
 class Program:
     """Stands for a process outside the nodes, which has right clocks and its own output."""
@@ -169,7 +172,7 @@ def substitute_threads(stack, rng):
         id(concurrent.futures.ThreadPoolExecutor): Pool,
         id(concurrent.futures.wait): wait,
     }
-    for module in [each for name, each in sys.modules.items() if name.startswith("makoredis.admin.")]:
+    for module in [each for name, each in sys.modules.items() if name.startswith(PROGRAMS)]:
         for name, value in list(vars(module).items()):
             if id(value) in substitutes:
                 stack.enter_context(patch.object(module, name, substitutes[id(value)]))

@@ -1,4 +1,4 @@
-"""A node freezes its old objects (`makoredis.admin.start.collector`), so a reference cycle among them is a leak.
+"""A node freezes its old objects (`makoredis.boot.start.collector`), so a reference cycle among them is a leak.
 
 Here every node freezes all objects at each tick. After the run, none of the frozen ones may be cyclic garbage.
 """

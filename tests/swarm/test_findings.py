@@ -5,8 +5,8 @@ from unittest.mock import patch
 
 import pytest
 
-from makoredis.admin.common.wire import Wire
 from makoredis.base.errors import Fatal
+from makoredis.client.wire import Wire
 from makoredis.cluster.state.capture import Capture
 from makoredis.placement.model import Labels
 from makoredis.server.execute.snapshot_reads import SnapshotReads

@@ -9,6 +9,7 @@ from typing import Any
 
 from makoredis.admin.ctl.resharding import Sender
 from makoredis.base.ids import ShardId
+from makoredis.client.progress import size_text
 from makoredis.placement.model import SETTABLE
 
 COMMANDS = ("health", "plan", "balancer", "set", "unset")
@@ -59,7 +60,7 @@ def health_lines(health: Facts) -> list[str]:
 
 def outage_lines(plan: Facts) -> Iterator[str]:
     """What will become of the nodes that are down, and when."""
-    from makoredis.admin.web.overview import shard_names  # `status` starts without it
+    from makoredis.health.verdict import shard_names  # `status` starts without it
 
     later = plan.get("later_steps", [])
     for down in plan.get("down", ()):
@@ -155,9 +156,3 @@ def move_line(move: Facts) -> str:
     action = f"moving from node {sources} to node {targets}" if sources else f"copying to node {targets}"
     size = f" of {size_text(move['bytes'])}" if move["bytes"] else ""
     return f"{name}: {action}, {move['percent']} %{size}"
-
-
-def size_text(size: int | None) -> str:
-    if size is None:
-        return "?"
-    return f"{size / 1e6:,.1f} MB" if size >= 1e6 else f"{size / 1e3:.0f} kB"

@@ -19,14 +19,15 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from makoredis.admin.archive import commands as archive_commands
-from makoredis.admin.common.client import Client, Failure, NotYet, Status, await_node
-from makoredis.admin.common.cluster import RETRY_SECONDS, attempts
-from makoredis.admin.common.connection_options import address_of, addresses_of
-from makoredis.admin.common.wire import Address, Failed, Refused
 from makoredis.admin.ctl import balancing, resharding, verifying
 from makoredis.admin.ctl.options import parse
+from makoredis.admin.options.connection_options import address_of, addresses_of
+from makoredis.admin.tools import archive as archive_commands
 from makoredis.base.uptime import monotonic
+from makoredis.client.cluster import RETRY_SECONDS, attempts
+from makoredis.client.node_client import Client, Failure, NotYet, Status, await_node, members, voters
+from makoredis.client.progress import size_text
+from makoredis.client.wire import Address, Failed, Refused
 
 LEADER_SECONDS = 3.0
 """For the leader of a shard to say how its shard is, and for a node to hear of the cluster's leader."""
@@ -312,16 +313,6 @@ def is_spread(status: Status) -> bool:
     return None not in leaders and max(counts, default=0) - min(counts, default=0) <= 1
 
 
-def members(status: Status) -> set[int]:
-    """Ids of all members."""
-    return {node["id"] for node in status["nodes"]}
-
-
-def voters(status: Status) -> set[int]:
-    """Ids of those who vote for good."""
-    return {node["id"] for node in status["nodes"] if node["role"] in ("leader", "voter", "witness")}
-
-
 # -- output
 
 
@@ -387,7 +378,7 @@ def _shard_lines(status: Status) -> list[str]:
                 final,
                 " ".join(replicas),
                 " ".join(lags),
-                *(balancing.size_text(sizes.get(shard["id"])),) * bool(sizes),
+                *(size_text(sizes.get(shard["id"])),) * bool(sizes),
             )
         )
     return _aligned(rows)
@@ -477,7 +468,7 @@ def _files(address: Address, options: argparse.Namespace) -> Status:
     if archive_commands.is_meant(options):
         return archive_commands.run(address, options)
     from makoredis.admin.ctl import backup_tool
-    from makoredis.admin.loader.restore import wanted_of
+    from makoredis.copying.loader.restore import wanted_of
 
     path = Path(options.file)
     if options.command == "backup":
@@ -485,3 +476,7 @@ def _files(address: Address, options: argparse.Namespace) -> Status:
     if options.command == "check":
         return backup_tool.check(path)
     return backup_tool.restore(address, path, wanted_of(options))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -8,9 +8,9 @@ import argparse
 import os
 from collections.abc import Callable, Sequence
 
-from makoredis.admin.archive import commands as archive_commands
-from makoredis.admin.common import arguments, connection_options
 from makoredis.admin.ctl import balancing, resharding, verifying
+from makoredis.admin.options import arguments, connection_options
+from makoredis.admin.tools import archive as archive_commands
 from makoredis.base.ids import NODE_ID_MAX
 
 CHANGE_SECONDS = 120.0

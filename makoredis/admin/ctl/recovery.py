@@ -13,12 +13,12 @@ from typing import Any, Protocol, TypeVar
 
 import msgspec
 
-from makoredis.admin.common.wire import Address, Failed, NoReply, Refused, Wire, plain
 from makoredis.admin.ctl.resharding import Sender
 from makoredis.base.addresses import read_address
 from makoredis.base.console import time_text
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import ShardId
+from makoredis.client.wire import Address, Failed, NoReply, Refused, Wire, plain
 from makoredis.cluster.identity.plan import (
     SLOT_TABLE,
     Audit,

@@ -7,8 +7,8 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any, Protocol
 
-from makoredis.admin.common.progress import Progress
 from makoredis.base.uptime import monotonic
+from makoredis.client.progress import Progress
 
 POLL_SECONDS = 0.1
 

@@ -8,14 +8,14 @@ from datetime import UTC, datetime
 from ipaddress import ip_address
 from pathlib import Path
 
-from makoredis.admin.common import arguments
-from makoredis.admin.common.wire import Failed
-from makoredis.admin.from_redis.key_tools import carry_out
 from makoredis.admin.init import contents
 from makoredis.admin.init.authority import HOST_LIFE
 from makoredis.admin.init.folder import DEPLOY, HOSTS_MIN, OPERATOR, Folder, Plan, create
+from makoredis.admin.options import arguments
+from makoredis.admin.tools.key_tools import carry_out
 from makoredis.base.addresses import DEFAULT_PORT, is_loopback
 from makoredis.base.config import PEER_PORT_OFFSET, zone_name
+from makoredis.client.wire import Failed
 
 MAXMEMORY_BYTES_MIN = 16 << 20
 _HOST_NAME = re.compile(r"(?![0-9.]*$)(?=.{1,253}$)\w[\w-]{0,62}(\.\w[\w-]{0,62})*", re.ASCII)

@@ -15,12 +15,12 @@ from pathlib import Path
 
 import msgspec
 
-from makoredis.admin.common.profile import read_profile
-from makoredis.admin.common.wire import Address, Failed, Refused, Wire
 from makoredis.admin.init import authority, contents
 from makoredis.admin.init.authority import Authority
 from makoredis.base.addresses import DEFAULT_PORT
 from makoredis.base.files import replace_file, sync_directory
+from makoredis.client.profile import read_profile
+from makoredis.client.wire import Address, Failed, Refused, Wire
 
 OPERATOR = "operator"
 DEPLOY = "deploy.sh"

@@ -1,7 +1,7 @@
 """Replaces a damaged node's replicas (docs/adr/0155).
 
     the node reports ─▶ the metadata leader records a `Repair`, and removes the node from every group
-                     ─▶ the node moves its store aside, and restarts with a new directory id (`admin.damage`)
+                     ─▶ the node moves its store aside, and restarts with a new directory id (`boot.damage`)
                      ─▶ it rejoins like a node that has lost its disk (`identity`) ─▶ the leader deletes the record
 
 * The node changes nothing on its disk before the removal is committed.

@@ -268,7 +268,7 @@ class Pong(Wire, tag=73):
 
 
 class ReportRequest(Wire, tag=70):
-    """Somebody has the console of the sender open (`admin.web.survey`)."""
+    """Somebody has the console of the sender open (`health.survey`)."""
 
     since: int
     """Unix seconds; the sender has the receiver's history before that."""
@@ -278,7 +278,7 @@ class ReportResponse(Wire, tag=71):
     """The response."""
 
     encoded: bytes
-    """An `admin.web.reports.Report`."""
+    """An `health.reports.Report`."""
 
 
 class ToShard(Wire, tag=20):

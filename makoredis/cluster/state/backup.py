@@ -7,7 +7,7 @@ fuzzy checkpoint and the log behind it, from any of its replicas (`server.transf
 frames and the end.
 
 No row is newer than the timestamp, and every part's log is committed and closed up to it, so everything up to it is
-final or void. The reader (`makoredis.admin.loader.backup_file`) does what a follower does: it loads each checkpoint,
+final or void. The reader (`makoredis.copying.loader.backup_file`) does what a follower does: it loads each checkpoint,
 takes in the log, and applies what is not void up to that timestamp. A transaction over several shards has one
 timestamp, so it is included whole or not at all.
 """

@@ -134,7 +134,7 @@ def _filter_copy(copies: FullCopies, session: Session, value: bytes) -> None:
 
 @session_command("MAKO|STANDBY", "Makes the cluster a standby or promotes it, and lets `follow` write to a standby.")
 def mako_standby(server: "Server", session: Session, action: bytes, *words: bytes) -> Reply:
-    """For the tools of `makoredis.admin.standby`. It runs once the metadata leader has confirmed the settings."""
+    """For the tools of `makoredis.copying.standby`. It runs once the metadata leader has confirmed the settings."""
     form = action.upper(), len(words)
     if form == (b"GET", 0):
         node = server.node

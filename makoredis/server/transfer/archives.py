@@ -1,8 +1,8 @@
 """A node's part in continuous backup: it takes archivers' holds, and hands out committed log entries.
 
-The archiver (`makoredis.admin.archive`) is a client. It sends `MAKO ARCHIVE HOLD` to every node about once a second,
+The archiver (`makoredis.copying.archive`) is a client. It sends `MAKO ARCHIVE HOLD` to every node about once a second,
 and `MAKO ARCHIVE READ` to any node that has the entries. Requests and replies are `Wire` records. A consumer of the
-change feed (`makoredis.admin.feed`) does the same, more often.
+change feed (`makoredis.copying.feed`) does the same, more often.
 
 A hold lapses, until the archiver's next request, when the kept log exceeds its bound or the disk runs short.
 Nodes pass their holds on, so one that joins while the archiver is down keeps the log too.

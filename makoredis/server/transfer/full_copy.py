@@ -1,7 +1,7 @@
 """SYNC: one copy of all keys as an RDB file, for tools that fetch it as a replica would (`redis-cli --rdb`).
 
 A thread takes a backup through a session of its own at this server, so that it works on any node of any cluster and
-shows one moment. Another process converts that (`makoredis.admin.loader.to_rdb`). Both files are unnamed ones in the
+shows one moment. Another process converts that (`makoredis.copying.loader.to_rdb`). Both files are unnamed ones in the
 data directory, since the answer begins with its length. The thread hands it out piece by piece as the client takes it.
 Then the connection is closed.
 
@@ -39,7 +39,7 @@ UNSENT_BYTES_MAX = 4 << 20
 _LOOK_SECONDS = 0.01
 """How often the thread looks whether the client has taken something."""
 _NO_SPACE = "ERR the copy cannot be written in the data directory: {}"
-_CONVERTER = "makoredis.admin.loader.to_rdb"
+_CONVERTER = "makoredis.copying.loader.to_rdb"
 _PACKAGES = str(Path(__file__).parents[3])
 """The folder from which this process has imported makoredis."""
 

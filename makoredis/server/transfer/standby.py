@@ -1,4 +1,4 @@
-"""A node's part in a standby cluster (docs/adr/0140). The copying is a client's (`makoredis.admin.standby`).
+"""A node's part in a standby cluster (docs/adr/0140). The copying is a client's (`makoredis.copying.standby`).
 
 The cluster is a standby while its shared settings have a `Mark`. Only sessions that show the mark's token may write, so
 a new mark fences the previous writer. The position is a key, which that writer sets in each of its transactions.

@@ -302,7 +302,7 @@ class Participant(ShardState):
         return replica, tickets
 
     def _break_cycles(self) -> None:
-        """Lets reference counts free this leader and its replica (`makoredis.admin.start.collector`).
+        """Lets reference counts free this leader and its replica (`makoredis.boot.start.collector`).
 
         Its parts get an empty state that does not serve, because a request may still hold this leader.
         """

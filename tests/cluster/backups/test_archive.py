@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 import redis
 
-from makoredis.admin.archive.moments import moment_text
-from makoredis.admin.archive.nodes import describe
-from makoredis.admin.common.wire import Address, Wire
+from makoredis.client.wire import Address, Wire
 from makoredis.cluster.state.log_retention import KeptLog
+from makoredis.copying.archive.moments import moment_text
+from makoredis.copying.archive.nodes import describe
 from tests.cluster.archiving import Archiver, ctl, now_ts, ts_of
 from tests.cluster.backups.test_backup import LIBRARY, contents, fill, writing
 from tests.cluster.processes import ROOT, Cluster, Node, wait_for

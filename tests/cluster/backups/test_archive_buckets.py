@@ -6,9 +6,9 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from makoredis.admin.archive.archive import Archive, open_store
-from makoredis.admin.archive.format import Manifest
-from makoredis.admin.archive.stores import Conflict, Unavailable
+from makoredis.copying.archive.archive import Archive, open_store
+from makoredis.copying.archive.format import Manifest
+from makoredis.copying.archive.stores import Conflict, Unavailable
 from tests.cluster.archiving import Archiver, ctl
 from tests.cluster.processes import Cluster, wait_for
 from tests.small_s3 import SmallS3

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from makoredis.admin.archive import sealing
 from makoredis.admin.ctl.makoctl import table
+from makoredis.copying.archive import sealing
 from tests.cluster.archiving import QUICK, Archiver, ctl, ts_of
 from tests.cluster.processes import Cluster, wait_for
 from tests.cluster.release import UpgradableCluster, extract_release
@@ -81,7 +81,7 @@ def test_an_archiver_repairs_the_manifest(tmp_path, written, damage):
 
 FULL_DISK = """
 import errno, os
-from makoredis.admin.archive import stores
+from makoredis.copying.archive import stores
 def used():
     return len(os.listdir(os.environ["PLACE"] + "/full"))
 def replace_file(path, content, mode, size=used(), replace=stores.replace_file):

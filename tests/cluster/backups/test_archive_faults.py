@@ -11,8 +11,8 @@ from random import Random
 import pytest
 import redis
 
-from makoredis.admin.archive.archive import Archive, open_store
-from makoredis.admin.archive.format import decode_segment
+from makoredis.copying.archive.archive import Archive, open_store
+from makoredis.copying.archive.format import decode_segment
 from makoredis.data.effects import SetString
 from makoredis.txn.entries import decode_payload
 from tests.cluster.archiving import Archiver, ctl, now_ts, ts_of

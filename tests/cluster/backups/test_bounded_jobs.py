@@ -42,7 +42,7 @@ def sampled():
         is_done.set()
 
 
-def tool_bytes(*words, tool="admin.makoctl"):
+def tool_bytes(*words, tool="admin.ctl.makoctl"):
     """The peak resident size of a tool."""
     command = [sys.executable, "-c", MEASURED.format(tool), *map(str, words)]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)

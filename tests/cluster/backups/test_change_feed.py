@@ -21,16 +21,16 @@ from types import SimpleNamespace
 import pytest
 
 import makoredis
-from makoredis.admin.archive import nodes as nodes_module
-from makoredis.admin.archive.nodes import describe
-from makoredis.admin.common.wire import Address, Wire
 from makoredis.admin.ctl.makoctl import table
-from makoredis.admin.feed import feed as feed_module
-from makoredis.admin.feed import printing
-from makoredis.admin.feed.feed import Feed, OtherCluster, Subscription
-from makoredis.admin.feed.position import parse_position
 from makoredis.base.record import wire_encode
+from makoredis.client.wire import Address, Wire
 from makoredis.cluster.state.log_retention import Hold
+from makoredis.copying.archive import nodes as nodes_module
+from makoredis.copying.archive.nodes import describe
+from makoredis.copying.feed import feed as feed_module
+from makoredis.copying.feed import printing
+from makoredis.copying.feed.feed import Feed, OtherCluster, Subscription
+from makoredis.copying.feed.position import parse_position
 from makoredis.server.transfer.archives import CONSUMERS_MAX, HOLDS_FILE, HoldRequest
 from tests.cluster.archiving import ctl
 from tests.cluster.backups.test_archive_faults import ACCOUNTS, BALANCE, SETTINGS, Bank
@@ -383,7 +383,7 @@ def test_a_directory_that_is_put_back_loses_the_position(tmp_path, is_running):
 
 
 def test_the_hold_and_the_lag_follow_what_is_read_from_a_pipe(tmp_path):
-    trailing = "from makoredis.admin.feed import feed; feed.HOLD_BEHIND_SECONDS = feed.PROGRESS_SECONDS = 0.2; "
+    trailing = "from makoredis.copying.feed import feed; feed.HOLD_BEHIND_SECONDS = feed.PROGRESS_SECONDS = 0.2; "
     program = f"import sys; {trailing} from makoredis.admin.ctl.makoctl import main; sys.exit(main())"
     with Cluster(tmp_path, 1, disk_ballast_bytes=0, checkpoint_log_bytes=20_000).start() as cluster:
         node, client = cluster[1], cluster[1].client()

@@ -8,7 +8,7 @@ from io import BytesIO
 import pytest
 import redis
 
-from makoredis.admin.from_redis import rdb_tool
+from makoredis.admin.tools import rdb_tool
 from makoredis.data.blocks import block_of
 from makoredis.data.rdb.file import Entry, read_file
 from tests.cluster import processes

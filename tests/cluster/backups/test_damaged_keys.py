@@ -2,8 +2,8 @@
 
 import pytest
 
-from makoredis.admin.from_redis import rdb_tool
-from makoredis.admin.loader.replay import ShardLoader
+from makoredis.admin.tools import rdb_tool
+from makoredis.copying.loader.replay import ShardLoader
 from makoredis.data.markers import Marked
 from tests.cluster.archiving import Archiver, ctl
 from tests.cluster.backups.test_restore import back_up, file, node
@@ -21,7 +21,7 @@ def damaged_key(node, monkeypatch):
             replica.space.database(0).put_cold(b"bad", Marked("it cannot be decoded"))
             return replica
 
-    monkeypatch.setattr("makoredis.admin.loader.replay.ShardLoader", Loader)
+    monkeypatch.setattr("makoredis.copying.loader.replay.ShardLoader", Loader)
     node.client().mset({"a": 1, "b": 2})
 
 

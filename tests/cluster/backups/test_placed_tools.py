@@ -5,11 +5,11 @@ from pathlib import Path
 import pytest
 import redis
 
-from makoredis.admin.common.wire import Address, Wire
 from makoredis.admin.ctl import backup_tool
 from makoredis.admin.ctl.makoctl import main
-from makoredis.admin.from_redis import rdb_tool
-from makoredis.admin.from_redis.verify import verify
+from makoredis.admin.tools import rdb_tool
+from makoredis.client.wire import Address, Wire
+from makoredis.copying.from_redis.verify import verify
 from makoredis.data.rdb.file import Entry, read_file
 from tests.cluster.processes import Cluster
 from tests.compat.conftest import RunningServer

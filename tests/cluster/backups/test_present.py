@@ -8,11 +8,11 @@ from functools import partial
 
 import pytest
 
-from makoredis.admin.archive.moments import moment_text
-from makoredis.admin.archive.nodes import describe
-from makoredis.admin.common.wire import Address, Wire
 from makoredis.admin.ctl.makoctl import main
-from makoredis.admin.feed.feed import Feed, Subscription
+from makoredis.client.wire import Address, Wire
+from makoredis.copying.archive.moments import moment_text
+from makoredis.copying.archive.nodes import describe
+from makoredis.copying.feed.feed import Feed, Subscription
 from tests.cluster import processes
 from tests.cluster.archiving import Archiver, ctl, now_ts
 from tests.cluster.backups.test_archive_clock import STEPPED

@@ -13,7 +13,7 @@ from random import Random
 import pytest
 import redis
 
-from makoredis.admin.feed.commands import REPLICA_VERSIONS
+from makoredis.admin.tools.feed import REPLICA_VERSIONS
 from makoredis.data.rdb.payload import restore_libraries
 from tests.certificates import Authority
 from tests.cluster.archiving import ctl

@@ -10,12 +10,12 @@ from functools import partial
 import pytest
 import redis
 
-from makoredis.admin.common.wire import Address, Failed, Refused, Wire
-from makoredis.admin.from_redis import rdb_tool
-from makoredis.admin.from_redis.replay import Replay
-from makoredis.admin.loader import capacity, load, requests
-from makoredis.admin.loader.load import Load
-from makoredis.admin.loader.target import Target, as_dict
+from makoredis.admin.tools import rdb_tool
+from makoredis.client.wire import Address, Failed, Refused, Wire
+from makoredis.copying.from_redis.replay import Replay
+from makoredis.copying.loader import capacity, load, requests
+from makoredis.copying.loader.load import Load
+from makoredis.copying.loader.target import Target, as_dict
 from makoredis.data import blocks
 from makoredis.storage.space import DISK_FREE_BYTES_MIN
 from resp.replies import Error
@@ -423,7 +423,7 @@ def test_pieces_are_written_once_whatever_their_outcome(node, file, monkeypatch,
         raise Refused("the server has closed the connection")
 
     monkeypatch.setattr(Wire, "ask_all", unreliable)
-    monkeypatch.setattr("makoredis.admin.common.cluster.RETRY_SECONDS", 0)
+    monkeypatch.setattr("makoredis.client.cluster.RETRY_SECONDS", 0)
     monkeypatch.setattr(load, "WHOLE_BYTES_MAX", 0)
     monkeypatch.setattr("makoredis.data.blocks.is_loadable", lambda value: False)
     monkeypatch.setattr(load, "BATCH_KEYS", 3)

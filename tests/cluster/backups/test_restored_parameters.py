@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.admin.loader.restore import outcome_text
+from makoredis.copying.loader.restore import outcome_text
 from tests.cluster.archiving import ctl
 from tests.cluster.processes import ServerProcess
 

@@ -6,9 +6,10 @@ from contextlib import suppress
 from threading import Thread
 from unittest.mock import Mock
 
-from makoredis.admin.common.wire import Wire
-from makoredis.admin.ctl.backup_tool import begin_backup
-from makoredis.admin.from_redis import export, rdb_tool
+from makoredis.admin.tools import rdb_tool
+from makoredis.client.wire import Wire
+from makoredis.copying.from_redis import export
+from makoredis.copying.loader.download import begin_backup
 from resp.parser import RequestParser
 from tests.cluster.processes import WAIT_SECONDS
 

@@ -13,11 +13,11 @@ from unittest.mock import patch
 import pytest
 import redis
 
-from makoredis.admin.common.wire import Address, Failed
 from makoredis.admin.ctl.makoctl import table
-from makoredis.admin.feed.feed import Feed, Unreachable
-from makoredis.admin.loader.load import Load
-from makoredis.admin.standby.following import Following
+from makoredis.client.wire import Address, Failed
+from makoredis.copying.feed.feed import Feed, Unreachable
+from makoredis.copying.loader.load import Load
+from makoredis.copying.standby.following import Following
 from tests.cluster.archiving import ctl, now_ts, ts_of
 from tests.cluster.backups.test_archive_faults import ACCOUNTS, BALANCE, SETTINGS, Bank
 from tests.cluster.backups.test_backup import LIBRARY

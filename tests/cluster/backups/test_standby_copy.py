@@ -3,9 +3,9 @@
 from contextlib import closing, suppress
 from unittest.mock import MagicMock
 
-from makoredis.admin.common.wire import Address, Refused
-from makoredis.admin.standby import copying
-from makoredis.admin.standby.connection import Standby
+from makoredis.client.wire import Address, Refused
+from makoredis.copying.standby import copying
+from makoredis.copying.standby.connection import Standby
 from makoredis.data.rdb.file import Entry
 from makoredis.server.transfer.standby import Mark
 

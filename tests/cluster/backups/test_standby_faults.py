@@ -3,8 +3,8 @@
 import pytest
 import redis
 
-from makoredis.admin.damage import salvage
-from makoredis.admin.standby.switchover import Switchover
+from makoredis.boot.offline import salvage
+from makoredis.copying.standby.switchover import Switchover
 from tests.cluster.archiving import ctl
 from tests.cluster.backups.test_standby import catch_up, check_equal, following, refusal
 from tests.cluster.backups.test_switchover import SMALL, interrupted, make_standby, switch

@@ -4,8 +4,8 @@ import signal
 
 import pytest
 
-from makoredis.admin.from_redis import rdb_tool
-from makoredis.admin.from_redis.rdb_import import batches_of
+from makoredis.admin.tools import rdb_tool
+from makoredis.copying.from_redis.rdb_import import batches_of
 from makoredis.server.state.takeovers import SHIFT_MS
 from tests.cluster.archiving import ctl
 from tests.cluster.backups.test_standby import catch_up, following, stop

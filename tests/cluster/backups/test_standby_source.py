@@ -6,10 +6,10 @@ from itertools import product
 
 import pytest
 
-from makoredis.admin.archive import nodes
-from makoredis.admin.common.wire import Address
-from makoredis.admin.standby.connection import Standby
 from makoredis.base.record import changed
+from makoredis.client.wire import Address
+from makoredis.copying.archive import nodes
+from makoredis.copying.standby.connection import Standby
 from makoredis.server.transfer.archives import HoldRequest
 from tests.cluster.archiving import ctl
 from tests.cluster.backups.test_standby import catch_up, finish, following, running

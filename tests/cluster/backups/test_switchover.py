@@ -16,12 +16,12 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 from redis.sentinel import MasterNotFoundError, Sentinel
 
-from makoredis.admin.common.wire import Address
 from makoredis.admin.ctl.makoctl import table
-from makoredis.admin.standby import promotion
-from makoredis.admin.standby.connection import Standby
-from makoredis.admin.standby.switchover import Options, Switchover
-from makoredis.admin.standby.writer import Writer
+from makoredis.client.wire import Address
+from makoredis.copying.standby import promotion
+from makoredis.copying.standby.connection import Standby
+from makoredis.copying.standby.switchover import Options, Switchover
+from makoredis.copying.standby.writer import Writer
 from makoredis.server.settings.model import Edit, Settings, edited
 from makoredis.server.state.standby import STANDBY
 from makoredis.server.transfer.standby import LAG_MS_MAX

@@ -7,8 +7,8 @@ from functools import partial
 import pytest
 import redis
 
-from makoredis.admin.archive.archive import Archive
-from makoredis.admin.common.wire import NoReply, Wire
+from makoredis.client.wire import NoReply, Wire
+from makoredis.copying.archive.archive import Archive
 from tests.cluster.archiving import Archiver, ctl
 from tests.cluster.backups.test_copies import sync, values_in
 from tests.cluster.following import makoctl

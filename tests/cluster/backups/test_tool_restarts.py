@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from makoredis.admin.archive.follower import hold_at
-from makoredis.admin.archive.nodes import Link
-from makoredis.admin.common import seeds
-from makoredis.admin.common.cluster import member_addresses
-from makoredis.admin.common.wire import Address, Refused
+from makoredis.client import seeds
+from makoredis.client.cluster import member_addresses
+from makoredis.client.wire import Address, Refused
+from makoredis.copying.archive.follower import hold_at
+from makoredis.copying.archive.nodes import Link
 from makoredis.server.transfer.archives import HoldRequest
 from tests.cluster.archiving import Archiver, ctl, now_ts
 from tests.cluster.processes import Cluster, wait_for

@@ -8,13 +8,13 @@ from functools import partial
 import pytest
 import redis
 
-from makoredis.admin.common.wire import Address, Failed
-from makoredis.admin.from_redis import rdb_tool
-from makoredis.admin.from_redis.replay import Replay
-from makoredis.admin.from_redis.takeover import Claim, abandon
-from makoredis.admin.loader.load import Load
-from makoredis.admin.loader.target import Target
-from makoredis.admin.standby.connection import Standby
+from makoredis.admin.tools import rdb_tool
+from makoredis.client.wire import Address, Failed
+from makoredis.copying.from_redis.replay import Replay
+from makoredis.copying.from_redis.takeover import Claim, abandon
+from makoredis.copying.loader.load import Load
+from makoredis.copying.loader.target import Target
+from makoredis.copying.standby.connection import Standby
 from makoredis.server.transfer.standby import Mark
 from tests.certificates import Authority
 from tests.cluster.archiving import Archiver, ctl

@@ -6,7 +6,7 @@ import pytest
 import redis
 
 import makoredis
-from makoredis.admin.from_redis import rdb_tool
+from makoredis.admin.tools import rdb_tool
 from tests.cluster.archiving import Archiver, ctl
 from tests.cluster.backups.test_copies import values_in
 from tests.cluster.following import makoctl, until_now

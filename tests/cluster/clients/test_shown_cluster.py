@@ -3,9 +3,9 @@
 import pytest
 import redis
 
-from makoredis.admin.common.wire import Address
 from makoredis.admin.ctl.makoctl import table
-from makoredis.admin.from_redis import key_tools, rdb_tool
+from makoredis.admin.tools import key_tools, rdb_tool
+from makoredis.client.wire import Address
 from tests.cluster.archiving import ctl
 from tests.cluster.processes import Cluster, Commands, wait_for
 from tests.compat.test_redis_files import configured  # noqa: F401 - a fixture

@@ -10,8 +10,8 @@ import pytest
 import redis
 
 from makoredis.admin.ctl import makoctl
-from makoredis.admin.damage import salvage
-from makoredis.admin.from_redis import rdb_tool
+from makoredis.admin.tools import rdb_tool
+from makoredis.boot.offline import salvage
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.data.blocks import BLOCK_KEYS
 from makoredis.storage.engine import LevelDbEngine

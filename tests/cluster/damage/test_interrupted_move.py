@@ -6,9 +6,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from makoredis.admin.common.wire import Refused
-from makoredis.admin.start import worker_setup
-from makoredis.admin.start.repair import put_aside
+from makoredis.boot.join.repair import put_aside
+from makoredis.boot.processes import worker_setup
+from makoredis.client.wire import Refused
 from tests.cluster.processes import Cluster, Commands, wait_for
 
 

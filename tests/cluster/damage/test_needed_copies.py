@@ -3,7 +3,7 @@
 import pytest
 
 from makoredis.admin.ctl import makoctl
-from makoredis.admin.start import repair
+from makoredis.boot.join import repair
 from makoredis.storage.directory import intent_files
 from tests.cluster.processes import WAIT_SECONDS, Cluster, Commands, wait_for
 from tests.forked_process import MAKOREDIS, start_forked

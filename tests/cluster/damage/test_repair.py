@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 import redis
 
-from makoredis.admin.start import repair
 from makoredis.base.config import load_config
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
+from makoredis.boot.join import repair
 from makoredis.storage.directory import DataDirectory
 from makoredis.storage.store import open_store
 from tests.cluster.processes import ROOT, Cluster, Node, wait_for

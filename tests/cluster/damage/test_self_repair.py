@@ -8,10 +8,10 @@ from unittest.mock import patch
 import pytest
 
 from makoredis.admin.ctl import makoctl
-from makoredis.admin.damage import salvage
-from makoredis.admin.start.repair import Repair
 from makoredis.base.config import load_config
 from makoredis.base.errors import Fatal
+from makoredis.boot.join.repair import Repair
+from makoredis.boot.offline import salvage
 from makoredis.storage.directory import DataDirectory, is_replacing, successor_of
 from makoredis.storage.space import DiskSpace
 from makoredis.storage.store import open_store
@@ -69,7 +69,7 @@ def test_a_damaged_leader_with_the_only_copy_goes_on(tmp_path, capsys, is_cold):
         for node in cluster.nodes:
             node.kill()
         assert salvage.main([str(leader.data)]) == 1 and "--alone" in capsys.readouterr().err
-        with patch("makoredis.admin.start.survivor.has_one_owner_each", return_value=False):  # a partial migration
+        with patch("makoredis.boot.offline.survivor.has_one_owner_each", return_value=False):  # a partial migration
             assert salvage.main([str(leader.data), "--alone"]) == 1
             refusal = capsys.readouterr()
             assert "--accept-partial-migration" in refusal.err

@@ -51,7 +51,7 @@ class Machine:
         (etc / "nsswitch.conf").write_text("passwd: files\ngroup: files\nhosts: files\n")
         (etc / "hosts").write_text("".join(f"{address} {host}\n" for host, address in hosts.items()))
         shutil.copy("/etc/ld.so.cache", etc)
-        for program, module in (("makoredis", "makoredis"), ("makoctl", "makoredis.admin.makoctl")):
+        for program, module in (("makoredis", "makoredis"), ("makoctl", "makoredis.admin.ctl.makoctl")):
             _script(programs / program, f'{_PYTHON} -m {module} "$@"')
         _script(programs / "systemctl", _SYSTEMCTL)
         _script(programs / "ssh", f'[ "$1" = -- ]\nexec "{folder}/${{2#*@}}/enter" sh -c "$3"')

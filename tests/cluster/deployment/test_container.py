@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 import redis
 
-from makoredis.admin.start.data_path import VOLUME, volume_or
 from makoredis.base.config import FileConfig, NodeConfig
+from makoredis.boot.setup.data_path import VOLUME, volume_or
 from tests.cluster.processes import ROOT, Cluster, wait_for
 from tools.ports import free_ports
 

@@ -233,7 +233,7 @@ def test_the_pods_serve_with_tls_and_sentinel_and_the_archiver_runs(tmp_path):
         variables = {each["name"]: each.get("value", "any") for each in archiver["env"]}
         variables["AWS_SESSION_TOKEN"] = bucket.token
         variables |= {"MAKOREDIS_PASSWORD": password, "AWS_ENDPOINT_URL": f"http://127.0.0.1:{bucket.port}"}
-        with subprocess.Popen([sys.executable, "-m", "makoredis.admin.makoctl", *words], env=variables) as process:
+        with subprocess.Popen([sys.executable, "-m", "makoredis.admin.ctl.makoctl", *words], env=variables) as process:
             try:
                 wait_for(lambda: len(bucket.objects) > 2, "the archive has a backup", 2 * WAIT_SECONDS)
             finally:

@@ -73,7 +73,7 @@ class Desk:
             (folder / name).symlink_to(ROOT / name)
         (folder / ".venv/bin").mkdir(parents=True)
         python = shlex.join([sys.executable, "-P"] if is_current() else [sys.executable])
-        for name, module in {"makoredis": "makoredis", "makoctl": "makoredis.admin.makoctl"}.items():
+        for name, module in {"makoredis": "makoredis", "makoctl": "makoredis.admin.ctl.makoctl"}.items():
             program = folder / ".venv/bin" / name
             default = f"--port {self.ports[6380]}" if name == "makoctl" else ""
             program.write_text(f'#!/bin/sh\nexec {python} -m {module} {default} "$@"\n')

@@ -10,8 +10,8 @@ from threading import Event, Thread
 import pytest
 import redis
 
-from makoredis.admin.loader.requests import payload_of
-from makoredis.admin.makoctl import main
+from makoredis.admin.ctl.makoctl import main
+from makoredis.copying.loader.requests import payload_of
 from makoredis.data.rdb.file import Entry, read_file
 from makoredis.data.slots import slot_of
 from makoredis.data.values import List

@@ -7,10 +7,10 @@ from functools import partial
 
 import pytest
 
-from makoredis.admin.archive.moments import LATEST
-from makoredis.admin.from_redis import rdb_tool
-from makoredis.admin.loader import load, requests
+from makoredis.admin.tools import rdb_tool
 from makoredis.base.levels import LEVEL_MIN
+from makoredis.copying.archive.moments import LATEST
+from makoredis.copying.loader import load, requests
 from tests.cluster.archiving import Archiver, ctl
 from tests.cluster.backups.test_restore import (
     KEYS,

@@ -6,8 +6,8 @@ import pytest
 from selenium.webdriver import Keys
 
 from makoredis.admin.ctl import makoctl
-from makoredis.admin.web.advice import Cause
 from makoredis.command_line import main
+from makoredis.health.advice import Cause
 from tests.browser import chromium
 from tests.cluster.operations.test_operator import with_http
 from tests.cluster.processes import Cluster, wait_for

@@ -12,7 +12,7 @@ import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 from makoredis.admin.ctl import makoctl
-from makoredis.admin.web.advice import Cause
+from makoredis.health.advice import Cause
 from tests.certificates import Authority
 from tests.cluster.operations.test_health import _get
 from tests.cluster.operations.test_operator import with_http

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from makoredis.admin.common.wire import Address
 from makoredis.admin.ctl.makoctl import Client, main
+from makoredis.client.wire import Address
 from tests.cluster.load import Load
 from tests.cluster.processes import Cluster, Node, wait_for
 

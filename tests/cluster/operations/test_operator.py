@@ -9,10 +9,10 @@ from unittest.mock import Mock
 import pytest
 import redis
 
-from makoredis.admin.common.wire import Refused
 from makoredis.admin.ctl import makoctl, options, resharding
-from makoredis.admin.loader.load import Load
+from makoredis.client.wire import Refused
 from makoredis.command_line import main
+from makoredis.copying.loader.load import Load
 from tests.cluster.operations.test_health import _get
 from tests.cluster.processes import Cluster, Commands, wait_for
 from tools.ports import free_ports

@@ -12,7 +12,7 @@ from threading import Event
 import pytest
 import redis
 
-from makoredis.admin.start import joining
+from makoredis.boot.join import joining
 from makoredis.command_line import main
 from tests.certificates import Authority
 from tests.cluster.archiving import ctl

@@ -14,7 +14,7 @@ from makoredis.storage.store import open_store
 from tests.cluster.damage.test_survivor import write_file
 from tests.cluster.placement.test_resharding import ACCOUNTS, BALANCE, COUNTERS, Load, is_standalone
 from tests.cluster.processes import Cluster, Node, ServerProcess, wait_for
-from tests.cluster.release import UpgradableCluster, extract_release, run_python
+from tests.cluster.release import UpgradableCluster, extract_release, run_makoctl
 from tests.cluster.threads import Threads
 
 SMALL: dict[str, Any] = {"disk_free_bytes_min": 0, "disk_ballast_bytes": 0, "cluster": "test"}
@@ -282,7 +282,7 @@ def test_a_cluster_of_the_release_grows_after_its_upgrade(tmp_path: Path) -> Non
         node = cluster[1]
         node.client().mset(KEYS)
         # This changes its configuration from that of the first start.
-        run_python(node.release, "-m", "makoredis.admin.makoctl", "-p", node.port, "transfer", 1, "--shard", 1)
+        run_makoctl(node.release, "-p", node.port, "transfer", 1, "--shard", 1)
         node.kill()
         cluster.use(None).start()
         assert ctl(node, "add-shard") == 0 and ctl(node, "rebalance") == 0

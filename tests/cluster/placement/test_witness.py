@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from makoredis.admin.common.wire import Address, Failed
 from makoredis.admin.ctl import backup_tool
-from makoredis.admin.from_redis import rdb_tool
-from makoredis.admin.loader.restore import Wanted
+from makoredis.admin.tools import rdb_tool
+from makoredis.client.wire import Address, Failed
+from makoredis.copying.loader.restore import Wanted
 from makoredis.data.rdb.file import read_file
 from makoredis.search.catalog import definitions
 from makoredis.search.rdb.decode import read_section

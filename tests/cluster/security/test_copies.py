@@ -3,8 +3,8 @@
 import pytest
 import redis
 
-from makoredis.admin.common.wire import Failed
-from makoredis.admin.loader.load import Load
+from makoredis.client.wire import Failed
+from makoredis.copying.loader.load import Load
 from tests.cluster.backups.test_restore import ctl
 from tests.cluster.backups.test_standby import following, refusal
 from tests.cluster.backups.test_switchover import make_standby, switch

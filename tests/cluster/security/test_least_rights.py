@@ -8,9 +8,9 @@ import redis
 
 import makoredis
 from makoredis.admin.ctl.makoctl import main
-from makoredis.admin.from_redis import rdb_tool
-from makoredis.admin.loader import load
+from makoredis.admin.tools import rdb_tool
 from makoredis.commands.table import TABLE
+from makoredis.copying.loader import load
 from resp.encode import encode_command
 from tests.cluster.archiving import Archiver, ctl
 from tests.cluster.following import makoctl

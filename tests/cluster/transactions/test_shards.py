@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 import redis
 
-from makoredis.admin.common.wire import Address, Failed
-from makoredis.admin.from_redis.rdb_tool import export_file
+from makoredis.admin.tools.rdb_tool import export_file
+from makoredis.client.wire import Address, Failed
 from tests.busy_script import busy_loop
 from tests.cluster.processes import Cluster, wait_for
 from tests.cluster.slots import leader_ports

@@ -9,10 +9,10 @@ import redis
 
 import makoredis
 from makoredis.admin.ctl import makoctl
-from makoredis.admin.loader import backup_file
 from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX
 from makoredis.cluster.membership.joining import Request
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
+from makoredis.copying.loader import backup_file
 from makoredis.placement.model import Labels
 from makoredis.storage.layout import FORMAT_VERSION
 from tests.cluster.processes import Commands, wait_for

@@ -28,7 +28,7 @@ from makoredis.upgrade.migration import migrate
 from tests.cluster.damage.test_survivor import write_file
 from tests.cluster.every_type import differences, read_all, write_round
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Node, wait_for
-from tests.cluster.release import UpgradableCluster, extract_release, run_python
+from tests.cluster.release import UpgradableCluster, extract_release, run_makoctl, run_python
 from tests.crash.model import State, Workload, read_state
 from tests.crash.writer import Writer
 
@@ -203,7 +203,7 @@ def test_a_witness_and_a_node_that_joined_later(release: Path, tmp_path: Path) -
         with writing(one, workload) as writer:
             wait_for(lambda: all(node.info("persistence")["rdb_saves"] for node in (one, two)), "there are checkpoints")
             words = ("--port", one.port, "add", joined.id, f"{joined.host}:{joined.peer_port}")
-            run_python(release, "-m", "makoredis.admin.makoctl", *words)
+            run_makoctl(release, *words)
             go_on(writer, 100)
         for node in cluster.nodes:
             node.kill()

@@ -7,9 +7,9 @@ import time
 
 import pytest
 
-from makoredis.admin.peers.old_level import awaited_nodes
 from makoredis.base.config import PEER_PORT_OFFSET
 from makoredis.base.levels import LEVEL_MIN
+from makoredis.boot.start.old_level import awaited_nodes
 from makoredis.cluster.identity.driver import QUIET_SECONDS
 from makoredis.consensus.types import Configuration
 from makoredis.version import VERSION
@@ -97,7 +97,7 @@ def test_new_nodes_leave_an_old_cluster_alone_until_all_are_new(old_cluster, tmp
     cluster.start(cluster[1])
     assert cluster.wait_equal().keys() == {b"before", b"beside", b"after"}
     assert {identity_of(node)["level"] for node in cluster.nodes} == {LEVEL_MIN}
-    run_python(ROOT, "-m", "makoredis.admin.makoctl", "--port", cluster[1].port, "finalize")
+    run_python(ROOT, "-m", "makoredis.admin.ctl.makoctl", "--port", cluster[1].port, "finalize")
 
 
 def test_a_node_that_has_missed_the_last_finalize_is_upgraded_without_a_stop(tmp_path, tmp_path_factory):

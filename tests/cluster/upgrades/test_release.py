@@ -32,6 +32,7 @@ from tests.cluster.release import (
     THIRD_RELEASE,
     UpgradableCluster,
     extract_release,
+    run_makoctl,
     run_python,
 )
 from tests.cluster.shards_chaos import SETTINGS, check_end, check_history, has_done_enough, start_clients
@@ -143,7 +144,7 @@ def released(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
 
 
 def makoctl(tree: Path, node: Node, *words: object) -> Any:
-    return json.loads(run_python(tree, "-m", "makoredis.admin.makoctl", "--json", "--port", node.port, *words))
+    return json.loads(run_makoctl(tree, "--json", "--port", node.port, *words))
 
 
 def key_paths(value: Any, path: str) -> Iterator[str]:

@@ -16,10 +16,10 @@ from unittest.mock import Mock
 import pytest
 
 import makoredis
-from makoredis.admin.start.member import Member
 from makoredis.base.ids import Index, NodeId, ShardId, Slot, Term
 from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX
 from makoredis.base.record import Wire, wire_encode
+from makoredis.boot.setup.member import Member
 from makoredis.cluster.membership import joining
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.state import backup, snapshot_stream

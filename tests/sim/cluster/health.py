@@ -1,6 +1,6 @@
 """Gives simulated nodes the recorder that judges health and readiness."""
 
-from makoredis.admin.web.recorder import Recorder
+from makoredis.health.recorder import Recorder
 from tests.sim.cluster.system import System
 
 

@@ -12,8 +12,8 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from makoredis.admin.start.decision import settings_to_open
 from makoredis.base.ids import NodeId
+from makoredis.boot.setup.decision import settings_to_open
 from makoredis.cluster.node import open_node
 from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.state.log_retention import Hold

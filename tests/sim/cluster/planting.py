@@ -1,8 +1,8 @@
 """Plants undecodable values in single replicas, and looks at what becomes of them."""
 
-from makoredis.admin.web.readiness import Readiness
 from makoredis.cluster.verify.repair import FILE_PREFIX
 from makoredis.data.markers import Marked
+from makoredis.health.readiness import Readiness
 
 GARBAGE = b"\xc1 is no MessagePack, and this is long enough to be a cold value of its own"
 

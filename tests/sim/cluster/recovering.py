@@ -6,10 +6,10 @@ from unittest.mock import patch
 
 import hiredis
 
-from makoredis.admin.common.wire import NoReply, Refused
 from makoredis.admin.ctl.recovery import Recovery
-from makoredis.admin.start.survivor import carry_on
 from makoredis.base.config import FileConfig, NodeConfig
+from makoredis.boot.offline.survivor import carry_on
+from makoredis.client.wire import NoReply, Refused
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.system import System
 from tests.sim.cluster.world import MS, Client, Network, replies
@@ -51,5 +51,5 @@ def recover(world: Network, lost: Collection[int]) -> dict[str, Any]:
 def continue_alone(process: Process) -> None:
     """For a stopped node."""
     System.current = process
-    with patch("makoredis.admin.start.survivor._is_running", return_value=False):  # it would use a real socket
+    with patch("makoredis.boot.offline.survivor._is_running", return_value=False):  # it would use a real socket
         carry_on(FileConfig(), NodeConfig(name="survivor", id=process.id), process.folder)

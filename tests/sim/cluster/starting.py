@@ -18,12 +18,13 @@ import yaml
 from greenlet import getcurrent, greenlet
 
 from makoredis import command_line
-from makoredis.admin.common import wire
-from makoredis.admin.damage import self_repair
-from makoredis.admin.peers import calls
-from makoredis.admin.start import joining, member
 from makoredis.base.config import ConfigError
 from makoredis.base.errors import Fatal
+from makoredis.boot.damage import self_repair
+from makoredis.boot.join import joining
+from makoredis.boot.setup import member
+from makoredis.boot.start import peer_calls
+from makoredis.client import wire
 from tests.sim.cluster.sockets import ClientSocket, Epoll, PeerSocket
 from tests.sim.cluster.system import System
 from tests.sim.cluster.world import Connection
@@ -107,7 +108,7 @@ class Start:
             (command_line, "serve", self._serve),
             (joining, "check_free", lambda *_: None),
             (self_repair, "begin_log", lambda _: None),
-            (calls, "select", SimpleNamespace(poll=lambda: _Poll(self))),
+            (peer_calls, "select", SimpleNamespace(poll=lambda: _Poll(self))),
             (wire.Address, "connect", lambda address, seconds: _Socket(self, address.port, seconds)),
         ]
 

@@ -6,8 +6,8 @@ import pytest
 import redis
 
 import makoredis
-from makoredis.admin.loader.copy_mark import CopyMark
 from makoredis.base.record import wire_encode
+from makoredis.copying.loader.copy_mark import CopyMark
 from makoredis.server.state.takeovers import Takeover
 from makoredis.server.transfer.standby import Mark
 from tests.sim.cluster.world import World

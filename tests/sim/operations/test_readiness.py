@@ -2,8 +2,8 @@
 
 import pytest
 
-from makoredis.admin.web.readiness import Readiness
 from makoredis.base.ids import NodeId
+from makoredis.health.readiness import Readiness
 from makoredis.placement.model import Labels
 from tests.sim.cluster.placement.test_balancer import Placed
 from tests.sim.cluster.system import System

@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from makoredis.admin.web.readiness import Readiness
+from makoredis.health.readiness import Readiness
 from makoredis.server.net.stop.sequence import STOP_SECONDS
 from tests.sim.cluster.placement.test_balancer import Placed
 from tests.sim.cluster.world import MS, Client, World, replies

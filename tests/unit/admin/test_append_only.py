@@ -4,8 +4,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from makoredis.admin.common.wire import Failed
-from makoredis.admin.from_redis.append_only import replay_commands
+from makoredis.client.wire import Failed
+from makoredis.copying.from_redis.append_only import replay_commands
 from resp.encode import encode_command
 
 LINES = ["SET a 1", "MULTI", "SET b 22", "INCR b", "EXEC", "SET c 333", "DEL a"]

@@ -9,22 +9,22 @@ from zlib import crc32
 import pytest
 import yaml
 
-from makoredis.admin.archive.archive import Archive
-from makoredis.admin.archive.follower import Follower, Gap
-from makoredis.admin.archive.format import Chain, Cursor, Flush, FullBackup, Manifest, Position, Segment, piece_name
-from makoredis.admin.archive.moments import duration_us, moment_text, parse_moment
-from makoredis.admin.archive.pruning import garbage_among, pruned
-from makoredis.admin.archive.replay import Replay
-from makoredis.admin.archive.sealing import Damaged, read_key, seal, unseal
-from makoredis.admin.archive.stores import DirectoryStore
-from makoredis.admin.common.spool import Spool
-from makoredis.admin.common.wire import Failed
 from makoredis.admin.ctl import options
 from makoredis.base.record import changed, wire_encode
+from makoredis.client.wire import Failed
 from makoredis.cluster.directory.shard_set import ShardSet, Tombstone, first_set
 from makoredis.cluster.state.backup import FORMAT_VERSION, BackupHead, ShardPart, beginning
 from makoredis.cluster.state.frames import ending
 from makoredis.cluster.state.log_retention import KeptLog
+from makoredis.copying.archive.archive import Archive
+from makoredis.copying.archive.follower import Follower, Gap
+from makoredis.copying.archive.format import Chain, Cursor, Flush, FullBackup, Manifest, Position, Segment, piece_name
+from makoredis.copying.archive.moments import duration_us, moment_text, parse_moment
+from makoredis.copying.archive.pruning import garbage_among, pruned
+from makoredis.copying.archive.replay import Replay
+from makoredis.copying.archive.sealing import Damaged, read_key, seal, unseal
+from makoredis.copying.archive.stores import DirectoryStore
+from makoredis.copying.spool import Spool
 from makoredis.data.effects import SetString
 from makoredis.server.transfer.archives import Description, Entries, ReadRequest
 from makoredis.txn.encoding import encode_payload

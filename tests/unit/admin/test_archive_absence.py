@@ -2,10 +2,10 @@
 
 import pytest
 
-from makoredis.admin.archive.clock import Reading, with_reading
-from makoredis.admin.archive.format import Chain, FullBackup, Manifest
-from makoredis.admin.archive.pruning import pruned
 from makoredis.base.record import changed
+from makoredis.copying.archive.clock import Reading, with_reading
+from makoredis.copying.archive.format import Chain, FullBackup, Manifest
+from makoredis.copying.archive.pruning import pruned
 
 DAY, START = 86_400 * 10**6, 1_700_000_000 * 10**6
 

@@ -7,14 +7,14 @@ from unittest.mock import MagicMock, Mock
 
 import pytest
 
-from makoredis.admin.archive import clock
-from makoredis.admin.archive.clock import Reading, elapsed_us, timestamp_of, with_reading
-from makoredis.admin.archive.format import Chain, FullBackup, Manifest, Segment
-from makoredis.admin.archive.replay import Replay
-from makoredis.admin.common.spool import Spool
-from makoredis.admin.common.wire import Failed
 from makoredis.base.clock import HybridClock
 from makoredis.base.record import changed, wire_encode
+from makoredis.client.wire import Failed
+from makoredis.copying.archive import clock
+from makoredis.copying.archive.clock import Reading, elapsed_us, timestamp_of, with_reading
+from makoredis.copying.archive.format import Chain, FullBackup, Manifest, Segment
+from makoredis.copying.archive.replay import Replay
+from makoredis.copying.spool import Spool
 
 SECOND, START = 10**6, 1_700_000_000 * 10**6
 EMPTY = Manifest("", "", [(0, 1)], chains=[Chain(1, 1, START)], backups=[FullBackup(1, 1, 1, 0, START, 1, 1, 0)])

@@ -4,9 +4,9 @@ from argparse import ArgumentTypeError
 
 import pytest
 
-from makoredis.admin.common import arguments
 from makoredis.admin.ctl import options
-from makoredis.admin.from_redis import follow, rdb_tool
+from makoredis.admin.options import arguments
+from makoredis.admin.tools import follow, rdb_tool
 
 MINUTE, DAY = 60_000_000, 86_400_000_000
 NOON = 1_798_372_800_000_000

@@ -5,9 +5,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from makoredis.admin.common import cluster
-from makoredis.admin.common.cluster import AllRefused, ClusterClient, retried
-from makoredis.admin.common.wire import Address, Refused
+from makoredis.client import cluster
+from makoredis.client.cluster import AllRefused, ClusterClient, retried
+from makoredis.client.wire import Address, Refused
 
 MEMBERS = [Address("127.0.0.1", port, "default", "") for port in (1, 2, 3)]
 

@@ -9,7 +9,7 @@ import makoredis
 
 PRELUDE = """
 import gc, weakref
-from makoredis.admin.start import collector
+from makoredis.boot.start import collector
 collector.tame()
 class Cycle:
     def __init__(self):

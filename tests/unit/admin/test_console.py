@@ -4,10 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from makoredis.admin.web.events import Observation, Observer
-from makoredis.admin.web.history import SHOWN_EVENTS_MAX, History, charts, recent_events
-from makoredis.admin.web.overview import Layout, Member, ShardSlots, overview, summary
-from makoredis.admin.web.reports import (
+from makoredis.base.record import changed
+from makoredis.health.events import Observation, Observer
+from makoredis.health.reports import (
     EVENTS_MAX,
     HISTORY_SECONDS,
     ColdState,
@@ -18,7 +17,8 @@ from makoredis.admin.web.reports import (
     Sample,
     ShardState,
 )
-from makoredis.base.record import changed
+from makoredis.health.verdict import Layout, Member, ShardSlots, overview, summary
+from makoredis.web.history import SHOWN_EVENTS_MAX, History, charts, recent_events
 
 PLACES = {0: (1, 2, 3), 1: (1, 2, 3), 2: (3, 4, 5)}
 """By shard, its replicas. Node 1, which serves the console, has none of shard 2."""

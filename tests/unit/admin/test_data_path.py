@@ -5,9 +5,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from makoredis.admin.start.data_path import directory_in_use
-from makoredis.admin.start.settings import node_settings
 from makoredis.base.config import FileConfig, load_config
+from makoredis.boot.setup.data_path import directory_in_use
+from makoredis.boot.setup.settings import node_settings
 from makoredis.cluster.node import open_node
 from makoredis.data.config import DataConfig
 

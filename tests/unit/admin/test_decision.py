@@ -9,12 +9,13 @@ from unittest.mock import Mock
 import pytest
 
 import makoredis
-from makoredis.admin.start import repair, workers
-from makoredis.admin.start.data_path import VOLUME, volume_or
-from makoredis.admin.start.decision import Content, Outcome, Peers, Refusal, Request, decide
-from makoredis.admin.start.member import Member, read_member, record_founder
 from makoredis.base.config import DEFAULT_DIRECTORY, FileConfig
 from makoredis.base.errors import Fatal
+from makoredis.boot.join import repair
+from makoredis.boot.processes import workers
+from makoredis.boot.setup.data_path import VOLUME, volume_or
+from makoredis.boot.setup.decision import Content, Outcome, Peers, Refusal, Request, decide
+from makoredis.boot.setup.member import Member, read_member, record_founder
 from makoredis.command_line import _PREPARATIONS, main
 from makoredis.storage.directory import Intent, read_intent
 from makoredis.storage.store import open_store

@@ -4,10 +4,10 @@ from random import Random
 
 import pytest
 
-from makoredis.admin.from_redis.definitions import usable_entries
 from makoredis.base.errors import ClientError
 from makoredis.base.record import wire_encode
 from makoredis.commands.search.catalog import define
+from makoredis.copying.from_redis.definitions import usable_entries
 from makoredis.data.access import Access
 from makoredis.data.keyspace import Keyspace
 from makoredis.search.catalog import index_entry

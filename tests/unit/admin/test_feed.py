@@ -5,12 +5,12 @@ from typing import get_args
 
 import pytest
 
-from makoredis.admin.archive.format import Cursor, Position
-from makoredis.admin.feed import core_types, module_types
-from makoredis.admin.feed.feed import Change, Snapshot
-from makoredis.admin.feed.replica_forms import ReplicaForms, Unsupported
-from makoredis.admin.feed.timeline import Timeline
-from makoredis.admin.feed.translation import commands_of
+from makoredis.copying.archive.format import Cursor, Position
+from makoredis.copying.feed import core_types, module_types
+from makoredis.copying.feed.feed import Change, Snapshot
+from makoredis.copying.feed.replica_forms import ReplicaForms, Unsupported
+from makoredis.copying.feed.timeline import Timeline
+from makoredis.copying.feed.translation import commands_of
 from makoredis.data.effects import AssignSlots, Delete, Effect, FlushDatabase, SetString
 from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord
 from tests.sim.marks import reaches

@@ -10,12 +10,12 @@ from unittest.mock import Mock
 
 import pytest
 
-from makoredis.admin.feed.translation import commands_of, in_databases, steps_of
-from makoredis.admin.from_redis.held_deadlines import field_deadlines
-from makoredis.admin.from_redis.verify import _content
 from makoredis.base.errors import ClientError
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.commands.lua.engine import ScriptEngine
+from makoredis.copying.feed.translation import commands_of, in_databases, steps_of
+from makoredis.copying.from_redis.verify import _content
+from makoredis.copying.loader.requests import field_deadlines
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
 from makoredis.data.effects import MoveValue

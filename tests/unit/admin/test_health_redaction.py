@@ -4,9 +4,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from makoredis.admin.web.survey import ClusterView
 from makoredis.cluster.verify.findings import damage_sentence
 from makoredis.storage.layout import describe_key
+from makoredis.web.cluster_view import ClusterView
 
 
 @pytest.mark.parametrize("key", [b"secret", b"'secret", b"secret\"'secret", b"\xff\nsecret\\", b"secret" * 100])

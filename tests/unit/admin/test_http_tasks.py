@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from makoredis.admin.web.tasks import Channel, Task, Tasks
+from makoredis.web.tasks import Channel, Task, Tasks
 
 
 @pytest.mark.parametrize("sent", [b"", b"request"])

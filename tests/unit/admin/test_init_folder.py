@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from makoredis.admin.common.profile import read_profile
 from makoredis.admin.init import authority, contents
+from makoredis.client.profile import read_profile
 from makoredis.command_line import main
 from tests.cluster.security.test_least_rights import RULES
 

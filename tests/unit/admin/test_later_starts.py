@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from makoredis.admin.start.first_start import NotLoaded, load_redis_files
 from makoredis.base.errors import StorageError
+from makoredis.boot.setup.first_start import NotLoaded, load_redis_files
 from makoredis.cluster.settings import NodeSettings
 from makoredis.server.transfer.redis_files import marks_of, write_known
 from resp.encode import encode_command

@@ -4,7 +4,7 @@ import socket
 from contextlib import ExitStack
 from unittest.mock import Mock
 
-from makoredis.admin.start.loading import LOADING, Loading
+from makoredis.boot.start.loading import LOADING, Loading
 from makoredis.server.config.config import Config
 from resp.encode import encode_command
 

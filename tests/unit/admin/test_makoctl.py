@@ -8,9 +8,9 @@ import time
 
 import pytest
 
-from makoredis.admin.common import client as common_client
-from makoredis.admin.common.wire import Address, plain
 from makoredis.admin.ctl import makoctl
+from makoredis.client import node_client
+from makoredis.client.wire import Address, plain
 from resp.replies import BigNumber, Boolean, Double, Error, Map, SetReply, Simple, Verbatim
 from tests.certificates import Authority
 
@@ -23,7 +23,7 @@ def test_whoever_waits_long_is_told_once_what_for(capsys: pytest.CaptureFixture[
     client = client_of(1)
     client._tell("Connection refused")
     assert capsys.readouterr().err == ""
-    client.began -= common_client.NOTICE_SECONDS
+    client.began -= node_client.NOTICE_SECONDS
     client._tell("Connection refused")
     client._tell("Connection refused")
     said = capsys.readouterr().err.splitlines()
@@ -35,7 +35,7 @@ def test_a_node_that_takes_the_connection_and_does_not_answer(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It was stopped, or its machine hangs. When it goes on it answers, to the same request."""
-    monkeypatch.setattr(common_client, "NOTICE_SECONDS", 0.05)
+    monkeypatch.setattr(node_client, "NOTICE_SECONDS", 0.05)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         is_told = threading.Event()
 

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from makoredis.admin.common.new_file import written_beside
-from makoredis.admin.common.wire import Failed
+from makoredis.client.wire import Failed
+from makoredis.copying.new_file import written_beside
 
 
 def test_two_at_once_do_not_mix(tmp_path: Path) -> None:

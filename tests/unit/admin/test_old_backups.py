@@ -4,10 +4,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from makoredis.admin.loader import replay
 from makoredis.base.record import wire_encode
 from makoredis.cluster.state.backup import NUMBER
 from makoredis.consensus.types import EntryKind
+from makoredis.copying.loader import replay
 from makoredis.storage.state import TOMBSTONE
 from tests.unit.upgrade.test_migration import DATABASES, KEYS, History, keys_of
 

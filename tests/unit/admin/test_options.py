@@ -5,9 +5,9 @@ import sys
 
 import pytest
 
-from makoredis.admin.common.connection_options import addresses_of
 from makoredis.admin.ctl.makoctl import main
 from makoredis.admin.ctl.options import _parser, parse
+from makoredis.admin.options.connection_options import addresses_of
 
 
 @pytest.mark.parametrize(

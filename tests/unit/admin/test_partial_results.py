@@ -7,10 +7,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from makoredis.admin.common.wire import Failed
-from makoredis.admin.feed import printing
-from makoredis.admin.from_redis import rdb_tool
-from makoredis.admin.from_redis.rdb_import import Contents
+from makoredis.admin.tools import rdb_tool
+from makoredis.client.wire import Failed
+from makoredis.copying.feed import printing
+from makoredis.copying.from_redis.rdb_import import Contents
 
 
 def test_an_import_that_leaves_out_an_index_fails_after_the_keys(tmp_path, monkeypatch):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from makoredis.admin import ping
+from makoredis.boot import ping
 
 
 @pytest.fixture

@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 from makoredis.admin.ctl.options import parse
-from makoredis.admin.from_redis import follow
-from makoredis.admin.standby.commands import follow_options
-from makoredis.admin.start.repair import advice
+from makoredis.admin.tools import follow
+from makoredis.admin.tools.standby import follow_options
 from makoredis.base.config import FileConfig, NodeConfig
+from makoredis.boot.join.repair import advice
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from makoredis.admin.start.process import BadProcessors, processors, tell_systemd
+from makoredis.boot.start.process import BadProcessors, processors, tell_systemd
 
 
 @pytest.mark.parametrize(

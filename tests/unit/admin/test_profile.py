@@ -2,12 +2,12 @@
 
 import pytest
 
-from makoredis.admin.common.connection_options import addresses_of
-from makoredis.admin.common.wire import Refused
 from makoredis.admin.ctl import makoctl
 from makoredis.admin.ctl.options import parse
-from makoredis.admin.from_redis import follow
-from makoredis.admin.standby import promotion, switchover
+from makoredis.admin.options.connection_options import addresses_of
+from makoredis.admin.tools import follow
+from makoredis.client.wire import Refused
+from makoredis.copying.standby import promotion, switchover
 
 VARIABLES = {"MAKOREDIS_ADDRESSES": "a:7000,b:7001", "MAKOREDIS_USER": "ann", "MAKOREDIS_PASSWORD": "hers"}
 

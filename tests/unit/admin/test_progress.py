@@ -5,8 +5,8 @@ from argparse import Namespace
 
 import pytest
 
-from makoredis.admin.common import progress
 from makoredis.admin.ctl import resharding, verifying
+from makoredis.client import progress
 
 
 class Client:

@@ -3,9 +3,9 @@
 import pytest
 
 from makobench.options import parser as makobench_parser
-from makoredis.admin.archive import sealing
 from makoredis.admin.ctl.options import parse
-from makoredis.admin.from_redis import follow, rdb_tool
+from makoredis.admin.tools import follow, rdb_tool
+from makoredis.copying.archive import sealing
 
 
 def makobench(words):

@@ -5,8 +5,9 @@ from random import Random
 
 import pytest
 
-from makoredis.admin.ctl.resharding import Move, bar, plan, plan_of
+from makoredis.admin.ctl.resharding import bar
 from makoredis.base.ids import SLOT_COUNT
+from makoredis.client.slot_plan import Move, plan, plan_of
 from makoredis.data.slot_table import HASH_BITS, SlotTable
 
 THREE = [(0, 5460, 1), (5461, 10921, 2), (10922, 16383, 3)]

@@ -5,10 +5,10 @@ from random import Random
 
 import pytest
 
-from makoredis.admin.common import spool
-from makoredis.admin.loader import replay
-from makoredis.admin.loader.bulk import entries_of
 from makoredis.base.record import wire_encode
+from makoredis.copying import spool
+from makoredis.copying.loader import replay
+from makoredis.copying.loader.bulk import entries_of
 from makoredis.data import blocks
 from makoredis.data.effects import Delete, ExchangeDatabases, FlushDatabase, ListPush, MoveValue
 from makoredis.data.encoding import encode_apart

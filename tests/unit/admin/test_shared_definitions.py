@@ -5,9 +5,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from makoredis.admin.common.wire import Address, Failed
-from makoredis.admin.from_redis import indexes, replay, scope, takeover
 from makoredis.base.record import changed
+from makoredis.client.wire import Address, Failed
+from makoredis.copying.from_redis import indexes, replay, scope, takeover
 
 LOW, HIGH = b"\xff" * 1024 + bytes(1024), bytes(1024) + b"\xff" * 1024
 KEY = b"a"

@@ -4,10 +4,10 @@ from random import Random
 
 import pytest
 
-from makoredis.admin.feed.feed import Change
-from makoredis.admin.feed.replica_forms import ReplicaForms, Unsupported
-from makoredis.admin.feed.translation import commands_of
 from makoredis.commands.registry import load
+from makoredis.copying.feed.feed import Change
+from makoredis.copying.feed.replica_forms import ReplicaForms, Unsupported
+from makoredis.copying.feed.translation import commands_of
 from makoredis.data import digest, parts, sizes
 from makoredis.data.access import Access
 from makoredis.data.encoding import encode_value

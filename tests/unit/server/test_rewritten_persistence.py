@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from makoredis.admin.start.first_start import take_place_of_redis
+from makoredis.boot.setup.first_start import take_place_of_redis
 from makoredis.command_line import main
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import PARAMETERS, BadValue, ParameterTable

@@ -4,8 +4,8 @@ import socket
 
 import pytest
 
-from makoredis.admin.start.workers import PORT_STEP
 from makoredis.base.config import PEER_PORT_OFFSET
+from makoredis.boot.processes.workers import PORT_STEP
 from tools.ports import free_ports, free_series
 
 

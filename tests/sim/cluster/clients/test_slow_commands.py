@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from makoredis.admin.web import probe
-from makoredis.admin.web.overview import _slow_commands
+from makoredis.health import probe
+from makoredis.health.verdict import _slow_commands
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import World
 

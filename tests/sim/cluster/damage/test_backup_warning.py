@@ -3,7 +3,7 @@
 import time
 from unittest.mock import Mock
 
-from makoredis.admin.ctl.backup_tool import begin_backup
+from makoredis.copying.loader.download import begin_backup
 from makoredis.data.values import List
 from tests.sim.cluster.damage.test_wrong_replicas import database, filled, heal, trust
 from tests.sim.cluster.placement.test_placed_backup import Reader

@@ -6,12 +6,12 @@ from unittest.mock import Mock
 
 import pytest
 
-from makoredis.admin.common.wire import Failed
-from makoredis.admin.feed.feed import Feed
-from makoredis.admin.loader import to_rdb
-from makoredis.admin.loader.backup_file import BackupFile
-from makoredis.admin.loader.replay import ShardLoader
+from makoredis.client.wire import Failed
 from makoredis.commands.glob import matcher
+from makoredis.copying.feed.feed import Feed
+from makoredis.copying.loader import to_rdb
+from makoredis.copying.loader.backup_file import BackupFile
+from makoredis.copying.loader.replay import ShardLoader
 from makoredis.data.markers import Marked
 from tests.sim.cluster.placement.test_placed_backup import Reader
 from tests.sim.cluster.world import World
@@ -31,7 +31,7 @@ def backup(monkeypatch) -> BackupFile:
     world.ask(1, "SET good 1")
     tool = Reader(world, 1)
     tool.begin()
-    monkeypatch.setattr("makoredis.admin.loader.replay.ShardLoader", Loader)
+    monkeypatch.setattr("makoredis.copying.loader.replay.ShardLoader", Loader)
     return tool.download()
 
 

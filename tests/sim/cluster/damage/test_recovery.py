@@ -6,11 +6,11 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from makoredis.admin.common.wire import Failed
 from makoredis.admin.ctl import recovery as command
 from makoredis.admin.ctl.makoctl import NotYet
 from makoredis.base.errors import Fatal
 from makoredis.base.record import changed
+from makoredis.client.wire import Failed
 from makoredis.cluster.identity import plan
 from makoredis.cluster.membership.members import placement_of
 from makoredis.consensus.core import ElectionRule

@@ -2,8 +2,8 @@
 
 import pytest
 
-from makoredis.admin.start.decision import Outcome
 from makoredis.base.errors import Fatal
+from makoredis.boot.setup.decision import Outcome
 from makoredis.storage.directory import intent_files
 from tests.sim.cluster.damage.test_identity import KEYS, write_keys
 from tests.sim.cluster.starting import Start, join

@@ -7,8 +7,8 @@ from typing import Any
 import hiredis
 import pytest
 
-from makoredis.admin.loader.backup_file import BackupFile
 from makoredis.base.ids import NodeId
+from makoredis.copying.loader.backup_file import BackupFile
 from makoredis.server.transfer import backups
 from tests.sim.cluster.world import Client, World, in_turn
 

@@ -1,0 +1,160 @@
+"""The Sentinels of a Redis that is taken over: they name its master, and in the end the target (docs/adr/0220).
+
+Sentinels adopt any configuration with a higher epoch that reaches them in a hello message, and announce it to their
+clients as `+switch-master`. So the cut-over looks like a failover to an application.
+"""
+
+import secrets
+import time
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from dataclasses import replace
+
+from makoredis.client.wire import Address, Failed, Refused, Wire, Words, error_text, plain
+from makoredis.copying.loader.target import as_dict
+from resp.replies import Error, Reply
+
+HELLO_CHANNEL = b"__sentinel__:hello"
+REPLY_SECONDS = 3.0
+HOLD_MS = 60_000
+"""During a cut-over, a master is down only after this time. If the tool's machine dies, failovers are only slower."""
+SETTLE_SECONDS = 0.5
+"""A Sentinel gets this time to hear from a master that was paused."""
+
+Facts = dict[str, str]
+
+
+class Sentinels:
+    """All Sentinels of one master. Methods raise Failed."""
+
+    def __init__(self, seed: Address, name: str) -> None:
+        self.seed = seed
+        self.name = name
+        self._word = name.encode()
+        self._down_after: dict[str, bytes] = {}
+        """By address, the `down-after-milliseconds` that `hold` has replaced."""
+        self._members: dict[str, Facts] = {}
+        """By address, what each Sentinel said of the master at the last `check`."""
+
+    def master(self, login: Address) -> Address:
+        """Returns the master's address, with a login."""
+        masters = self._list(self.seed, b"MASTERS")
+        for facts in masters:
+            if facts["name"] == self.name:
+                return replace(login, host=facts["ip"], port=int(facts["port"]))
+        known = ", ".join(repr(facts["name"]) for facts in masters) or "none"
+        raise Failed(f"the Sentinel at {self.seed.place} knows no master {self.name!r}; it has {known}")
+
+    def replicas(self, login: Address) -> list[Address]:
+        listed = self._list(self.seed, b"SLAVES", self._word)
+        return [_at(login, facts) for facts in listed if "s_down" not in facts["flags"]]
+
+    def check(self, master: Address) -> None:
+        """Proves that every Sentinel responds, names this master, is not failing over, and obeys this login."""
+        peers = [self.seed, *(_at(self.seed, each) for each in self._list(self.seed, b"SENTINELS", self._word))]
+        self._members = {}
+        for peer in peers:
+            facts = self._members[peer.place] = as_dict(plain(self._ask(peer, [(b"SENTINEL", b"MASTER", self._word)])))
+            named = _at(master, facts).place
+            if named != master.place or "failover" in facts["flags"]:
+                change = f"names {named}" if named != master.place else "is failing over"
+                raise Failed(f"the Sentinel at {peer.place} {change}, so {master.place} may not be the master")
+            unknown = b"0,0,0,0,%b,0,0,0" % secrets.token_hex(20).encode()  # a hello for no known master is ignored
+            self._ask(peer, [(b"PUBLISH", HELLO_CHANNEL, unknown), (b"SENTINEL", b"RESET", unknown)])
+
+    def check_hold(self) -> None:
+        """Proves the right to `hold`, by setting what is set already."""
+        for place, facts in self._members.items():
+            self._set_down_after(place, facts["down-after-milliseconds"].encode())
+
+    def plan_hold(self) -> None:
+        """Notes the settings that `hold` replaces and `let_go` restores."""
+        present = {place: facts["down-after-milliseconds"] for place, facts in self._members.items()}
+        self._down_after = {place: value.encode() for place, value in present.items() if int(value) < HOLD_MS}
+
+    def hold(self) -> None:
+        """Keeps them from failing over. A paused master does not answer them, since their PUBLISH waits."""
+        for place in self._down_after:
+            self._set_down_after(place, b"%d" % HOLD_MS)
+
+    def let_go(self) -> list[str]:
+        """Undoes `hold`. Returns what the operator has to do where that has failed."""
+        remedies: list[str] = []
+        time.sleep(SETTLE_SECONDS * bool(self._down_after))
+        while self._down_after:
+            place, value = self._down_after.popitem()
+            try:
+                self._set_down_after(place, value)
+            except Failed:
+                remedies.append(f"run `SENTINEL SET {self.name} down-after-milliseconds {int(value)}` at {place}")
+        return remedies
+
+    def switch(self, host: str, port: int) -> list[str]:
+        """Has each one name another master, and forget the old nodes. Returns what to do where that has failed.
+
+        The old nodes have to be forgotten, or clients would go on reading from them.
+        """
+        epoch = 1 + max(int(facts["config-epoch"]) for facts in self._members.values())
+
+        def hello(sender_host: str, sender_port: int, id: str) -> Words:
+            text = f"{sender_host},{sender_port},{id},{epoch},{self.name},{host},{port},{epoch}"
+            return b"PUBLISH", HELLO_CHANNEL, text.encode()
+
+        remedies: list[str] = []
+        for place in self._members:
+            peer = self.seed.at(place)
+            try:
+                others = self._list(peer, b"SENTINELS", self._word)  # a reset forgets them too
+                again = [hello(each["ip"], int(each["port"]), each["runid"]) for each in others]
+                self._ask(peer, [hello(host, port, secrets.token_hex(20)), (b"SENTINEL", b"RESET", self._word), *again])
+                facts = as_dict(plain(self._ask(peer, [(b"SENTINEL", b"MASTER", self._word)])))
+                if (facts["ip"], int(facts["port"])) != (host, port):
+                    raise Failed(f"the Sentinel at {place} names {_at(peer, facts).place}")
+            except Failed as error:
+                commands = f"`SENTINEL REMOVE {self.name}` and `SENTINEL MONITOR {self.name} {host} {port} QUORUM`"
+                remedies.append(f"{error}; stop it, or run {commands} there")
+        return remedies
+
+    def _set_down_after(self, place: str, value: bytes) -> None:
+        self._ask(self.seed.at(place), [(b"SENTINEL", b"SET", self._word, b"down-after-milliseconds", value)])
+
+    def _list(self, peer: Address, *words: bytes) -> list[Facts]:
+        return [as_dict(each) for each in plain(self._ask(peer, [(b"SENTINEL", *words)]))]
+
+    def _ask(self, peer: Address, commands: Sequence[Words]) -> Reply:
+        """Sends commands in one piece, and returns the last reply."""
+        try:
+            with closing(Wire(peer, REPLY_SECONDS)) as wire:
+                replies = wire.ask_all(commands)
+        except Refused as error:
+            gone = f"if it is gone for good, run `SENTINEL RESET {self.name}` at the others"
+            remedy = _LOGIN if error.code in ("WRONGPASS", "ERR") else gone
+            raise Failed(f"the Sentinel at {peer.place} cannot be used: {error}; {remedy}") from None
+        for reply in replies:
+            if isinstance(reply, Error):
+                remedy = f"; {_LOGIN}" * (reply.code in (b"NOAUTH", b"NOPERM"))
+                raise Failed(f"{peer.place} does not respond as a Sentinel must: {error_text(reply)}{remedy}")
+        return replies[-1]
+
+
+_LOGIN = "the Sentinels' login is --sentinel-user and MAKOREDIS_SENTINEL_PASSWORD"
+
+
+def _at(login: Address, facts: Facts) -> Address:
+    return replace(login, host=facts["ip"], port=int(facts["port"]))
+
+
+def watched(source: Address) -> Failed:
+    """Returns the error for a source whose Sentinels the tool was not told of."""
+    remedy = "run `makoredis follow SENTINEL_HOST:PORT --master-name NAME`, or stop all Sentinels first"
+    return Failed(f"Sentinels watch {source.place}, and would promote a replica when its writes pause; {remedy}")
+
+
+def refuse_if_watched(source: Address) -> None:
+    """Raises Failed if the source is a Sentinel, or shows that it has some."""
+    with suppress(Refused), closing(Wire(source, REPLY_SECONDS)) as wire:
+        role, listeners = plain(wire.ask_all([(b"ROLE",), (b"PUBSUB", b"NUMSUB", HELLO_CHANNEL)]))
+        if isinstance(role, list) and role[0] == "sentinel":
+            raise Failed(f"{source.place} is a Sentinel; add --master-name with one of: {', '.join(role[1])}")
+        if isinstance(listeners, list) and listeners[1]:
+            raise watched(source)

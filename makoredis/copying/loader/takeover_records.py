@@ -1,0 +1,83 @@
+"""Reads and changes a cluster's records of unfinished takeovers from Redis (docs/adr/0220)."""
+
+import time
+from collections.abc import Callable
+from contextlib import closing, suppress
+from typing import cast
+
+from makoredis.base.record import changed, wire_encode
+from makoredis.client.cluster import LIST_SECONDS, attempts
+from makoredis.client.wire import Address, Failed, Refused, Wire, plain
+from makoredis.copying.loader.target import PATIENCE_SECONDS, Target
+from makoredis.server.state.takeovers import TAKEOVER, Takeover, copies_of, takeovers_of
+
+CHECK_SECONDS = 1.0
+"""A process sends no write later than this after it has read its record."""
+FENCE_SECONDS = 2 * CHECK_SECONDS
+"""A process that takes a record away waits so long for the previous one to stop."""
+PROBE_SECONDS = 10 * CHECK_SECONDS
+"""A process has this time to show that it still follows its source."""
+
+
+class Records:
+    """This is the target's list of unfinished takeovers. Methods raise Refused."""
+
+    def __init__(self, target: Target) -> None:
+        self._target = target
+
+    def read(self) -> list[Takeover]:
+        return takeovers_of(self._ask(b"TAKEOVERS"))
+
+    def loads(self) -> list[Takeover]:
+        """Returns the records of restores and imports, which the other methods leave alone."""
+        return _loads_of(self._ask(b"TAKEOVERS"))
+
+    def update(self, change: Callable[[list[Takeover]], list[Takeover]]) -> None:
+        """Applies a change until the list has it. An attempt is dropped if it overlaps with another process's."""
+        stored = self._ask(b"TAKEOVERS")
+        for _ in attempts(PATIENCE_SECONDS):
+            new = [*change(takeovers_of(stored)), *_loads_of(stored)]
+            self._ask(b"SETTAKEOVERS", stored, wire_encode(new) if new else b"")
+            stored = self._ask(b"TAKEOVERS")
+            if change(takeovers_of(stored)) == takeovers_of(stored):
+                return
+        raise Refused(f"{self._target.address.place} has not stored the record of the takeover")
+
+    def fence(self, is_meant: Callable[[Takeover], bool]) -> None:
+        """Ends the processes that may still run some takeovers."""
+        if any(is_meant(each) and not each.has_failed for each in self.read()):
+            self.update(lambda all: [changed(r, token=b"", has_failed=True) if is_meant(r) else r for r in all])
+            time.sleep(FENCE_SECONDS)
+
+    def unresponsive(self, tokens: set[bytes]) -> set[bytes]:
+        """Probes the processes with these tokens, and returns those that neither respond nor end."""
+        if tokens:
+            self.set_probed(tokens, is_probed=True)
+        for _ in attempts(PROBE_SECONDS):
+            if not (tokens := tokens & {each.token for each in self.read() if each.is_probed and not each.has_failed}):
+                break
+        return tokens
+
+    def set_probed(self, tokens: set[bytes], *, is_probed: bool) -> None:
+        self.update(lambda all: [changed(r, is_probed=is_probed) if r.token in tokens else r for r in all])
+
+    def _ask(self, *words: bytes) -> bytes:
+        return cast(bytes, self._target.ask(b"MAKO", b"STANDBY", *words))
+
+
+def _loads_of(encoded: bytes) -> list[Takeover]:
+    return [each for each in copies_of(encoded) if each.kind != TAKEOVER]
+
+
+def check_no_takeover(members: list[Address], outcome: str = "the standby is not promoted") -> None:
+    """Raises Failed if the source may have held deadlines, or lack keys of an unfinished copy."""
+    for address in members:
+        with suppress(Refused), closing(Wire(address, LIST_SECONDS)) as wire:
+            wire.ask(b"HELLO", b"3")
+            status = plain(wire.ask(b"MAKO", b"STATUS", b"LOCAL"))
+            if sources := status.get("takeovers"):
+                remedy = f"{outcome}, because its keys might never expire; end that takeover first"
+                raise Failed(f"{address.place} has an unfinished takeover from {sources[0]}; {remedy}")
+            if copies := status.get("unfinished_copies"):
+                raise Failed(f"{outcome}, because at {address.place} {copies[0]}")
+            return
