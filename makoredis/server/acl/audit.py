@@ -23,7 +23,6 @@ from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.caller import ALL_RIGHTS
 from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.session import Session
-from makoredis.server.sessions.wait import Wait
 from makoredis.server.stats.redaction import HIDDEN
 from makoredis.server.users.user import DEFAULT, User
 from resp.decode import split_array
@@ -164,7 +163,7 @@ class Audit:
 
     def settle(self, session: Session) -> None:
         """Its handler has returned. A command without a reply now or in flight, such as SAVE, has begun."""
-        if session.wait.reason is not Wait.REPLY:
+        if not session.wait.has_request():
             session.show_reply(_STARTED)
 
     def _hello(self, session: Session, row: CommandRow, reply: bytes) -> None:

@@ -603,7 +603,7 @@ class Reactor:
             session.forget_arguments()
             if session.has_overdue_input:
                 self._check_overdue_input(session)
-            if not connection.stays_watched(awaits_reply=reason is Wait.REPLY or session.has_overdue_input):
+            if not connection.stays_watched(awaits_reply=session.wait.has_request() or session.has_overdue_input):
                 continue
             self._watched_sessions.append(session)
             is_paused, quiet_seconds = connection.input is Input.PAUSED, self.clock.steady - connection.last_active

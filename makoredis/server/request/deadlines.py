@@ -33,6 +33,7 @@ class Deadlines:
     """Watches the requests of this node's clients, and the commands that are parked before they become requests."""
 
     def __init__(self, router: Router) -> None:
+        self._router = router
         self._node = router.node
         self._clients = router.clients
         self._requests = router.requests
@@ -139,6 +140,8 @@ class Deadlines:
         if wait is Wait.REPLY or session.request.state is not State.IDLE:
             if session.request.state is not State.SCHEDULED:
                 self._requests.give_up(session)
+        elif wait is Wait.RETRY:
+            self._router.time_out_held(session)
         elif RULES[wait].ending is not Ending.ERROR_AT_DEADLINE:
             self._clients.close_now(session, "no leader answered in time")
         else:

@@ -30,7 +30,6 @@ from makoredis.server.request.waiting import Waiting
 from makoredis.server.sessions.connection import OPEN, is_local
 from makoredis.server.sessions.modes import Port, Tool
 from makoredis.server.sessions.session import Session
-from makoredis.server.sessions.wait import REPLY
 from makoredis.server.settings.admission import Admission
 from makoredis.server.state.conditions import OUT_OF_MEMORY, Conditions
 from makoredis.server.state.outage import OVERDUE, ends_by_close
@@ -192,7 +191,7 @@ class Dispatcher:
         if self.acl.is_audited:
             self.acl.audit.begin(session, route, argv)
         self.call(session, route, argv)
-        if session.wait.reason is REPLY:
+        if session.wait.has_request():
             session.request.work_for(route, argv)
         if session.on_reply is not None:
             self.acl.audit.settle(session)

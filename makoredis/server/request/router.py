@@ -29,15 +29,17 @@ from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.accounts import Accounts
 from makoredis.server.request.delays.tries import awaits_tries
 from makoredis.server.request.homes import Homes
-from makoredis.server.request.in_flight import Requests
+from makoredis.server.request.in_flight import PATIENCE_SECONDS, Requests
 from makoredis.server.request.long_replies import LongReplies
 from makoredis.server.request.metadata import Metadata
 from makoredis.server.request.paths import Facts, after, choose
 from makoredis.server.sessions.client_request import Asides, ClientRequest, Errand, State
 from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.connection import SENDING
 from makoredis.server.sessions.modes import ReplyMode
 from makoredis.server.sessions.request import AT_SHARDS, BATCH, FETCH, METADATA, REFUSAL, SNAPSHOT
 from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import Wait
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.outage import UNKNOWN_OUTCOME
 from makoredis.txn.coordinator.attempt import Finished, Verdict
@@ -90,8 +92,6 @@ class Router:
         self.facts = Facts(node, conditions, snapshot, self.homes)
         self.hold: Callable[[Session], bool] | None = None
         """While values may be on disk: whether a READONLY session has to wait for some, until `resume`."""
-        self._later: list[tuple[Session, Callable[[], None]]] = []
-        """Requests that were redirected too often or wait for an index, and how each starts over."""
         self._now = 0.0
         """While results are handed out: the time, which is read once for all of them."""
 
@@ -132,11 +132,15 @@ class Router:
             (self._route if is_current else self._begin)(session, session.request.least)
 
     def _withhold(self, session: Session, again: Callable[[], None]) -> None:
-        """Holds or refuses a request of which nothing has run, and which has not passed its check (`rechecks`)."""
+        """Holds or refuses a request of which nothing has run, and which has not passed its check (`rechecks`).
+
+        Only the cutter's commands return to the input. The dispatcher has used up CLIENT REPLY SKIP and CLIENT CACHING
+        for the others, and has shown them to MONITOR.
+        """
         request = session.request
         if self.authority.is_behind():
             self.retry_later(session, again)
-        elif request.then is None and len(request.routes) > 0:  # the dispatcher decides for each command
+        elif request.then is None and len(request.routes) > 0 and not request.is_shown:
             session.hand_back(0, is_lasting=False)
             request.clear()
             session.release_pushes()
@@ -144,8 +148,9 @@ class Router:
         elif (refusal := self.requests.rechecks.refusal(session)) is not None:
             self.requests.refuse(session, refusal)
         else:
-            session.wait.restart()  # a pause has no deadline
-            self.retry_later(session, again)
+            self.await_pause(session, again)
+            if session.wait.job is not None:
+                session.wait.job.on_pause()
 
     def _repeat_operation(self, session: Session, again: Callable[[], None]) -> None:
         """Starts over with operations that a shard has refused for their authority version."""
@@ -509,26 +514,55 @@ class Router:
         else:
             self.retry_later(session, again)
 
+    # -- held requests
+
     def retry_later(self, session: Session, again: Callable[[], None]) -> None:
         """Has a request start over at the next tick, unless its client has left by then."""
-        self._later.append((session, again))
+        self.clients.waits.suspend(session, Wait.RETRY, again)
+
+    def await_pause(self, session: Session, again: Callable[[], None]) -> None:
+        """Has a request of which nothing has run start over when no pause is on, unless its client has left by then."""
+        is_paused = self.conditions.is_paused() and session.closing_reason is None
+        self.clients.waits.suspend(session, Wait.PAUSE if is_paused else Wait.RETRY, again)
+        if session.request.before is None:  # else its block may have subscribed, and EXEC's reply goes first
+            session.release_pushes()
+        self.clients.resume(session)  # the reactor closes it if its input has ended
+
+    def time_out_held(self, session: Session) -> None:
+        """Answers a request that waits in RETRY with an error."""
+        self.clients.waits.unsuspend(session)
+        session.request.begin()  # no leader has it
+        self.requests.time_out(session, session.request.count > 0)
+
+    def _retry(self, session: Session) -> None:
+        """Starts a held request over. One that has taken effect in part is completed even for a client that is gone."""
+        has_effect = session.request.count > 0
+        if not has_effect and session.closing_reason is not None:
+            self.clients.end(session, session.closing_reason)
+        elif not has_effect and self._is_abandoned(session):
+            session.connection.backlog.clear()
+            self.time_out_held(session)
+        else:
+            self.clients.waits.unsuspend(session)()
+
+    def _is_abandoned(self, session: Session) -> bool:
+        """Returns whether a client has shut down its side, and was blocked or has seen no progress for a while."""
+        if session.connection.peer is SENDING:
+            return False
+        job = session.wait.job
+        return (job is not None and job.has_waited()) or self.node.now() - session.wait.since > PATIENCE_SECONDS
 
     def is_waiting(self) -> bool:
         """Whether a client waits for something that needs ticks."""
-        is_paused = len(self._later) > 0 or len(self.scheduler.behind_indexes) > 0
-        return is_paused or self.requests.is_asking() or self.scheduler.home_last.has_guests()
+        is_held = self.clients.waits.count(Wait.RETRY) > 0 or len(self.scheduler.behind_indexes) > 0
+        return is_held or self.requests.is_asking() or self.scheduler.home_last.has_guests()
 
     def tick(self) -> None:
-        later, self._later = self._later, []
-        self.requests.stalls.look([session for session, _ in later], self.node.now())
-        for session, again in later:
-            if session.closed_reason is not None:
-                continue
-            if self.requests.is_overdue(session, self.node.now()):
-                session.request.begin()  # no leader has it
-                self.requests.time_out(session, session.request.count > 0)
-            else:
-                again()
+        held = self.clients.waits.row(Wait.RETRY)
+        self.requests.stalls.look(held, self.node.now())
+        for session in held:
+            if session.wait.reason is Wait.RETRY:
+                self._retry(session)
         for session in self.requests.tick():
             self._send_on(session, {})
         self.scheduler.tick()

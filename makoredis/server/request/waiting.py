@@ -15,7 +15,8 @@ which often leaves a single shard. If such a try finds nothing, the client regis
 
 This node keeps the timeout. To end a parked request it retries it with an operation that does nothing: the leader
 answers from its deduplication table if it has served the request, and never serves it afterwards. While no
-leader answers, the command outlasts its timeout, because an element may have been popped for it.
+leader answers, the command outlasts its timeout, because an element may have been popped for it. A try that a pause
+holds has not run, so the timeout drops it.
 """
 
 from collections.abc import Callable
@@ -48,7 +49,7 @@ _PAUSED_MS = 100
 _AS_TIMEOUT = b"timeout"
 """For `BlockedClient.ends_with`, since the reply to a timeout is known only after the first try."""
 _WITHDRAWN = b"withdrawn"
-"""This value of `BlockedClient.ends_with` means that the command gets no reply (`Waiting.withdraw`)."""
+"""This value of `BlockedClient.ends_with` takes the command from its leaders without a reply (`Waiting.withdraw`)."""
 _POPS = frozenset(("BLPOP", "BRPOP", "BZPOPMIN", "BZPOPMAX"))
 """Their arguments are keys and a timeout."""
 
@@ -92,6 +93,8 @@ class BlockedClient(Job):
         """The key for which it was woken behind other clients."""
         self.is_shortened = False
         """Whether the last try has left out keys."""
+        self.has_seen_empty = False
+        """Whether the last try that has run found all keys empty at one moment, which the reply to a timeout claims."""
         self.parked_attempt = 0
         """The attempt that its leader has parked; 0: none."""
         self.known_by: dict[int, tuple[int, int] | None] = {}
@@ -123,6 +126,9 @@ class BlockedClient(Job):
 
     def on_alarm(self, when_ms: int) -> None:
         self.owner.on_alarm(self, when_ms)
+
+    def on_pause(self) -> None:
+        self.owner.clients.defer(partial(self.owner.finish_if_due, self))
 
 
 def _may_be_gone(session: Session) -> bool:
@@ -172,7 +178,8 @@ class Waiting:
         """Registrations at these shards have to be repeated when they have a leader."""
 
     def waiters(self) -> list[BlockedClient]:
-        return [waiter for waiter in map(waiter_of, self.waits.requesting()) if waiter is not None]
+        sessions = self.waits.requesting() + self.waits.row(Wait.PAUSE)
+        return [waiter for waiter in map(waiter_of, sessions) if waiter is not None]
 
     def start(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Tries a command; it waits if it has to."""
@@ -273,7 +280,7 @@ class Waiting:
         """A try is over, or the leader has served the parked request."""
         session, request, blocked = waiter.session, waiter.session.request, waiter.session.request.blocked_on
         is_from_queue, waiter.parked_attempt = 0 < waiter.parked_attempt == session.request.attempt, 0
-        waiter.is_trying = False
+        waiter.is_trying, waiter.has_seen_empty = False, not waiter.is_shortened
         self.requests.parked_elsewhere.discard(session.id)
         self._crossing.pop(waiter, None)
         waiter.nanos += sum([self.router.accounts.count_lookups(waiter.route, each) for each in request.nanos])
@@ -441,10 +448,14 @@ class Waiting:
         waiter = waiter_of(session)
         assert waiter is not None
         waiter.ends_with = waiter.ends_with or reply
+        if session.wait.again is not None and waiter.blocked is not None and not session.request.count:
+            session.request.clear()  # its try is held, and has not run
+            waiter.is_trying, waiter.parked_attempt = False, 0
+            self.waits.enter(session, Wait.KEYS, waiter)
         if waiter.is_trying:
             return
-        if (waiter.is_shortened or not waiter.tried_at) and waiter.ends_with is _AS_TIMEOUT:
-            self._try(waiter)  # the reply says that all keys were empty at one moment
+        if not waiter.has_seen_empty and waiter.ends_with is _AS_TIMEOUT:
+            (self._look if self.conditions.is_paused() else self._try)(waiter)
             return
         if not waiter.parked_attempt:
             self._give_up(waiter)
@@ -453,8 +464,39 @@ class Waiting:
             self.router.leader.forget(self.shards.node, self._farewell(session, session.request.shard))
         self._recall(waiter)
 
+    def finish_if_due(self, waiter: BlockedClient) -> None:
+        """Ends a command whose end came while its try was on the way into a pause."""
+        if waiter.session.wait.job is waiter and waiter.ends_with is not None:
+            self.finish(waiter.session, waiter.ends_with)
+
+    def _look(self, waiter: BlockedClient) -> None:
+        """Finds out with a read whether a pop may time out, because its try is a write, which the pause would hold."""
+        session, request = waiter.session, waiter.session.request
+        authority = request.authority
+
+        def answered() -> None:
+            request.admit(authority)  # only the read has passed the check
+            if request.replies == b":0\r\n":
+                self._give_up(waiter)
+            else:
+                self._hold(waiter)
+
+        self._begin_try(waiter)
+        request.clear()
+        request.set_commands([self.router.leader.handlers.routes.by_name["EXISTS"]], [[b"EXISTS", *waiter.argv[1:-1]]])
+        request.require_leader()
+        request.continue_with(answered)
+        self.router.start(session)
+
+    def _hold(self, waiter: BlockedClient) -> None:
+        """Puts off a command's next try until no pause is on. It keeps its timeout and what `$` has stood for."""
+        self._leave_queues(waiter)
+        waiter.is_trying = True
+        waiter.session.request.clear()
+        self.router.await_pause(waiter.session, partial(self._try, waiter))
+
     def withdraw(self, session: Session) -> None:
-        """Returns a blocking command to its session's input, unless a leader has served it. Then it is answered."""
+        """Takes a blocking command from its leaders for a close or a stop. One that they have served is answered."""
         if waiter_of(session) is not None:
             self.finish(session, _WITHDRAWN)
 
@@ -488,6 +530,8 @@ class Waiting:
         waiter = waiter_of(session)
         if waiter is None or waiter.ends_with is not None or blocking_seconds(waiter.route.row, waiter.asked) is None:
             return False
+        if waiter.blocked is None and session.wait.reason is Wait.PAUSE:
+            return False  # it has not begun
         error = encode(self.stats.error_reply(UNBLOCKED), session.protocol) if with_error else None
         self.finish(session, error or _AS_TIMEOUT)
         return True
@@ -505,14 +549,17 @@ class Waiting:
 
     def _give_up(self, waiter: BlockedClient) -> None:
         assert waiter.ends_with is not None and waiter.blocked is not None
-        if waiter.ends_with is _WITHDRAWN:
+        if waiter.ends_with is not _WITHDRAWN:
+            waiter.route.failed += waiter.ends_with.startswith(b"-")
+            self._end(waiter, waiter.blocked.on_timeout if waiter.ends_with is _AS_TIMEOUT else waiter.ends_with)
+        elif waiter.session.closing_reason is not None:
             self.forget(waiter.session)
-            waiter.session.request.set_commands([waiter.route], [waiter.asked])
-            waiter.session.hand_back(0)
             self.clients.reply(waiter.session, b"")
-            return
-        waiter.route.failed += waiter.ends_with.startswith(b"-")
-        self._end(waiter, waiter.blocked.on_timeout if waiter.ends_with is _AS_TIMEOUT else waiter.ends_with)
+        else:  # the stop may fail
+            waiter.ends_with = None
+            self._hold(waiter)
+            if waiter.deadline_ms:  # its alarm may have rung meanwhile
+                self.waits.set_alarm(waiter.session, waiter.deadline_ms)
 
     def _end(self, waiter: BlockedClient, reply: bytes) -> None:
         self.forget(waiter.session)
@@ -542,8 +589,9 @@ class Waiting:
     # -- INFO
 
     def blocked_count(self) -> int:
-        """How many clients have found nothing."""
-        return self._blocked_count
+        """How many clients have found nothing. `Pause.count` has those whose tries it holds."""
+        paused = map(waiter_of, self.waits.row(Wait.PAUSE))
+        return self._blocked_count - sum([each is not None and each.blocked is not None for each in paused])
 
     def key_counts(self) -> tuple[int, int]:
         """How many keys are waited for, and how many by XREADGROUP, which also wants to hear that a key is gone."""

@@ -1,6 +1,7 @@
 """The table of this node's sessions, their one close, and the work that stages hand back to the reactor."""
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 import trio
@@ -10,7 +11,7 @@ from makoredis.base.latencies import no_latencies, record_latency
 from makoredis.server.sessions.client_request import State
 from makoredis.server.sessions.connection import OPEN, SENDING
 from makoredis.server.sessions.session import Session
-from makoredis.server.sessions.wait import REPLY, RULES, WaitTable
+from makoredis.server.sessions.wait import REPLY, RULES, Wait, WaitTable
 from makoredis.server.turn.clock import TurnClock
 
 CLIENT_IDS_PER_NODE: Final = 10**12
@@ -69,9 +70,17 @@ class ClientTable:
         self.wake()
 
     def release(self, session: Session) -> None:
-        """Ends a wait whose command has not run or has been answered, and resumes the session."""
+        """Ends a wait whose command has not run or has been answered, and resumes the session or its held request."""
+        if session.wait.again is not None:
+            self.waits.suspend(session, Wait.RETRY, session.wait.again)
+            self.defer(partial(self._start_over, session))  # the caller may be a command within a transaction
+            return
         self.waits.leave(session, session.wait.since)
         self.resume(session)
+
+    def _start_over(self, session: Session) -> None:
+        if session.wait.reason is Wait.RETRY and session.closing_reason is None:
+            self.waits.unsuspend(session)()
 
     def reply(self, session: Session, data: bytes, now: float = 0.0) -> None:
         """Ends a client's wait with replies, forgets its request, and goes on with what it has sent meanwhile."""

@@ -15,11 +15,14 @@ class Wait(IntEnum):
     HANDSHAKE = auto()
     REPLY = auto()
     """A request is in flight, or a stage of this node prepares the reply."""
+    RETRY = auto()
+    """A request that nobody has starts over at the next tick (`Router.retry_later`)."""
     KEYS = auto()
     """A blocking command has found nothing."""
     REPLICAS = auto()
     """WAIT or WAITAOF."""
     PAUSE = auto()
+    """CLIENT PAUSE or a stop holds the next command, or a request that was admitted before the pause."""
     MEMORY = auto()
     """A checkpoint has to let values leave the memory (`Conditions.holds_writes`)."""
     BARRIER = auto()
@@ -67,6 +70,7 @@ RULES: Final = {
     #                      ending                        owes_reply  ends_with_input
     Wait.HANDSHAKE:   Rule(Ending.WITH_JOB,              False,      True),
     Wait.REPLY:       Rule(Ending.ERROR_AT_DEADLINE,     True,       False),
+    Wait.RETRY:       Rule(Ending.ERROR_AT_DEADLINE,     True,       False),
     Wait.KEYS:        Rule(Ending.CLOSED_WITHOUT_LEADER, True,       True),
     Wait.REPLICAS:    Rule(Ending.BY_CLIENT,             False,      True),
     Wait.PAUSE:       Rule(Ending.BY_CLIENT,             False,      True),
@@ -107,6 +111,9 @@ class Job:
 
     def on_alarm(self, when_ms: int) -> None: ...
 
+    def on_pause(self) -> None:
+        """Is called when a pause has begun to hold its request."""
+
 
 class WaitEntry:
     """The one wait that a session has at most. It is reused. Invariant: the table has every waiting session."""
@@ -114,6 +121,8 @@ class WaitEntry:
     def __init__(self) -> None:
         self.reason: Wait | None = None
         self.job: Job | None = None
+        self.again: Callable[[], None] | None = None
+        """While a request is held in RETRY or PAUSE, this starts it over with all that its admission has decided."""
         self.began = 0.0
         """When the wait for the reply began, over all steps of the request; monotonic seconds."""
         self.since = 0.0
@@ -132,6 +141,10 @@ class WaitEntry:
 
     def unmute(self) -> None:
         self.is_silent = False
+
+    def has_request(self) -> bool:
+        """Returns whether the present command has been admitted, and its reply follows when its request ends."""
+        return self.reason is REPLY or self.again is not None
 
     def ends_with_input(self) -> bool:
         reason = self.reason
@@ -162,6 +175,7 @@ class WaitTable:
         if reason is not REPLY:
             if reason is not None:
                 del self._rows[reason][session]
+                entry.again = None
             else:
                 entry.is_silent = session.is_special and session.is_quiet()
             entry.reason, entry.began = REPLY, began or self._now()
@@ -180,12 +194,29 @@ class WaitTable:
             entry.is_silent = session.is_quiet()
         elif reason is not REPLY:
             del self._rows[reason][session]
-        entry.reason, entry.job = wait, job
+        entry.reason, entry.job, entry.again = wait, job, None
         self._rows[wait][session] = None
         if RULES[wait].has_deadline:
             self.start_deadline(session)
         else:
             entry.since = 0.0
+
+    def suspend(self, session: "Session", wait: Wait, again: Callable[[], None]) -> None:
+        """Holds a session's request, which no leader or stage has, in RETRY or PAUSE. Its job stays."""
+        entry = session.wait
+        if entry.reason is not REPLY:
+            entry.began = self._now()  # a wait for keys or for the end of a pause is no latency
+        self.enter(session, wait, entry.job)
+        entry.again = again
+
+    def unsuspend(self, session: "Session") -> Callable[[], None]:
+        """Has a session whose request was held wait for its reply again. Returns what starts the request over."""
+        entry = session.wait
+        again, since = entry.again, entry.since
+        assert again is not None
+        self.hold(session, entry.began)
+        entry.since = since
+        return again
 
     def start_deadline(self, session: "Session") -> None:
         """Has the deadline of a waiting session run from now, unless it runs already."""
@@ -201,6 +232,7 @@ class WaitTable:
         reason = entry.reason
         if reason is not REPLY and reason is not None:
             del self._rows[reason][session]
+            entry.again = None
         entry.reason, entry.job, entry.since = None, None, since
 
     def row(self, wait: Wait) -> list["Session"]:
@@ -219,7 +251,8 @@ class WaitTable:
 
     def requesting(self) -> list["Session"]:
         """Returns the sessions that may have a request in flight, the blocked ones first."""
-        return [*self._rows[Wait.KEYS], *[session for session in self.running if session.wait.reason is REPLY]]
+        asking = [session for session in self.running if session.wait.reason is REPLY]
+        return [*self._rows[Wait.KEYS], *self._rows[Wait.RETRY], *asking]
 
     def has_held_commands(self) -> bool:
         """Returns whether a command waits, with a deadline, before it has begun."""

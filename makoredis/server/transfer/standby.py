@@ -254,4 +254,4 @@ class Standby:
 
 def _may_write_later(session: Session) -> bool:
     """A blocked client would pop what the source pushes."""
-    return session.wait.reason is Wait.KEYS or (session.wait.reason is Wait.REPLY and session.request.is_write)
+    return session.wait.reason is Wait.KEYS or (session.wait.has_request() and session.request.is_write)

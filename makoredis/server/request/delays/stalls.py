@@ -8,7 +8,6 @@ from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.shards import Shards
 from makoredis.server.sessions.client_request import State
 from makoredis.server.sessions.session import Session
-from makoredis.server.sessions.wait import Wait
 
 STALL_SECONDS: Final = 5.0
 REPEAT_SECONDS: Final = 10.0
@@ -31,7 +30,7 @@ class StallLog:
         for session in sessions:
             request = session.request
             is_polling = request.errand is not None and request.shard == METADATA  # as MAKO REMOVE does, for minutes
-            if session.wait.reason is Wait.REPLY and now - session.wait.began > STALL_SECONDS and not is_polling:
+            if session.wait.has_request() and now - session.wait.began > STALL_SECONDS and not is_polling:
                 count += 1
                 oldest = session if oldest is None or session.wait.began < oldest.wait.began else oldest
         if oldest is not None:

@@ -45,7 +45,15 @@ def lose_the_lease(world, patch):
     world.run(1000)
 
 
+def meet_a_floor_and_stay_behind(world, patch):
+    server = world.leader().server
+    patch.setattr(server.requests.rechecks, "renew", lambda session: False)
+    patch.setattr(server.admission, "holds", lambda *_: False)
+    server.node.shards.authority.raise_floor(1 << 60)
+
+
 STUCK = {
+    Wait.RETRY: (meet_a_floor_and_stay_behind, "SET a 1", "CLUSTERDOWN"),
     Wait.REPLY: (lose_the_followers, "SET a 1", "UNKNOWN"),
     Wait.LONG_VALUE: (lose_the_followers, "SET a " + "x" * 3_000_000, "CLUSTERDOWN"),
     Wait.MEMORY: (lack_memory, "SET a 1", "CLUSTERDOWN"),
