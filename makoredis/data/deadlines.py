@@ -67,6 +67,12 @@ class Deadlines:
         """The earliest deadline, None when there is none."""
         return self._blocks[0][0][0] if len(self._blocks) > 0 else None
 
+    def next_after(self, now_ms: int) -> int:
+        """Returns the earliest deadline that has not passed, or 0."""
+        later = (now_ms + 1, b"")
+        at = bisect_left(self._blocks, later, key=_last)
+        return self._blocks[at][bisect_left(self._blocks[at], later)][0] if at < len(self._blocks) else 0
+
     def due_count(self, now_ms: int) -> int:
         """Returns how many deadlines have passed."""
         count = 0

@@ -5,6 +5,7 @@ from enum import IntEnum
 from functools import lru_cache
 from typing import Final
 
+from makoredis.base.errors import ClientError
 from makoredis.base.record import Wire, field, wire_decoder
 
 LANGUAGES: Final = frozenset((
@@ -12,6 +13,21 @@ LANGUAGES: Final = frozenset((
     "greek", "hindi", "hungarian", "indonesian", "irish", "italian", "lithuanian", "nepali", "norwegian", "portuguese",
     "romanian", "russian", "serbian", "spanish", "swedish", "tamil", "turkish", "yiddish",
 ))  # fmt: skip
+
+
+def language_named(name: bytes | str) -> str | None:
+    """Returns the language of that name in any case, or None if there is none."""
+    language = (name if isinstance(name, str) else name.decode(errors="replace")).lower()
+    return language if language in LANGUAGES else None
+
+
+def refuse_chinese(language: str) -> None:
+    """Refuses a language whose texts are not divided into words. An index that already has it still loads."""
+    if language == "chinese":
+        raise ClientError(
+            "LANGUAGE chinese is refused, because Chinese is not divided into words; put blanks between the words of "
+            "texts and queries, and leave the option out"
+        )
 
 
 class Kind(IntEnum):
@@ -106,6 +122,10 @@ class Definition(Wire):
     synonyms: list[tuple[bytes, list[bytes]]] = field(default_factory=list)
     """Groups: an id, and the terms that stand for each other."""
     aliases: list[bytes] = field(default_factory=list)
+
+    def hidden_fields(self) -> set[bytes]:
+        """Returns the fields that describe a document to the index, which no reply shows."""
+        return {self.language_field, self.score_field, self.payload_field} - {b""}
 
     def attribute(self, name: bytes) -> Attribute | None:
         """The one that queries call so."""

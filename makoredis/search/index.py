@@ -19,6 +19,7 @@ from makoredis.search.arrays import Floats, Mask, Places
 from makoredis.search.columns import column_of
 from makoredis.search.definition import Definition, Kind
 from makoredis.search.key_order import KeyOrder
+from makoredis.search.text.entries import synonyms_of
 from makoredis.search.text.texts import Texts
 
 _DOCUMENT_BYTES: Final = 130
@@ -45,6 +46,19 @@ class Document:
     """The bytes that it is made of."""
 
 
+class SortTexts:
+    """The texts by which queries have sorted documents, by place. Those of documents that none has found are unread.
+
+    Attributes:
+        size: their memory in bytes.
+    """
+
+    def __init__(self) -> None:
+        self.texts: list[str | None] = []
+        self.is_read = bytearray()
+        self.size = 0
+
+
 class SearchIndex:
     """One index of one keyspace.
 
@@ -56,7 +70,6 @@ class SearchIndex:
         affix_min: an affix of fewer bytes finds nothing.
         expansions_max: so many words stand for an affix or a pattern.
         uses: how many commands have asked it.
-        sort_bytes: the memory of each list in `sort_texts`.
         refusals: documents that do not fit, by key: the number of the attribute that is the cause, and why.
     """
 
@@ -68,6 +81,7 @@ class SearchIndex:
         self.definition = definition
         self.affix_min, self.expansions_max = 2, 200
         self.texts_of = texts_of
+        self.synonyms = synonyms_of(definition)
         self.columns = [column_of(definition, attribute) for attribute in definition.attributes]
         self.texts = Texts()
         for column, attribute in zip(self.columns, definition.attributes):
@@ -85,9 +99,8 @@ class SearchIndex:
         self._present = np.zeros((len(self.columns), _PLACES_MIN), np.bool_)
         self.is_bounded = False
         """Whether values may be on disk, so that a query must not hold long texts of all documents."""
-        self.sort_texts: dict[int, list[str | None]] = {}
-        """By number of an attribute, and place, what documents are sorted by, as far as it is known (`sorting`)."""
-        self.sort_bytes: dict[int, int] = {}
+        self.sort_texts: dict[int, SortTexts] = {}
+        """By the number of an attribute (`sorting`)."""
         self._digests = array("Q")
         self._sizes = array("q")
         """Both are by place."""
@@ -113,7 +126,7 @@ class SearchIndex:
     def memory_bytes(self) -> int:
         """What it counts against `maxmemory`: all that it holds, also of dead documents."""
         size = sum([column.memory_bytes() for column in self.columns]) + self.texts.memory_bytes()
-        return _DOCUMENT_BYTES * len(self.keys) + size + sum(self.sort_bytes.values())
+        return _DOCUMENT_BYTES * len(self.keys) + size + sum(each.size for each in self.sort_texts.values())
 
     def put(self, document: Document) -> None:
         """Takes a document, in the place of an earlier one of that key, unless that has the same content."""
@@ -180,7 +193,6 @@ class SearchIndex:
 
     def _move_together(self) -> None:
         self.sort_texts.clear()
-        self.sort_bytes.clear()
         alive = np.flatnonzero(self.everything())
         places = np.full(self.size, -1, np.intp)
         places[alive] = np.arange(len(alive))

@@ -3,20 +3,17 @@
 Redis tells how often it looked at a part; here a part is looked at once, so its count is that of its documents.
 """
 
-import re
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, Final
 
 from makoredis.base.record import Wire, field
 from makoredis.search.query import nodes
 from makoredis.search.query.nodes import Node
+from makoredis.search.words import without_backslashes
 
 if TYPE_CHECKING:
     from makoredis.search.matching import Matching
     from makoredis.search.matching.expansion import Words
-
-
-_ESCAPE: Final = re.compile(r"\\(.?)", re.DOTALL)
 
 
 class Part(Wire):
@@ -83,7 +80,7 @@ def _words(label: str) -> "_Profile":
             Part("TEXT", _count(matching, nodes.Term(entry, node.fields, is_verbatim=True)), _label("Term", entry))
             for entry in entries_of(matching.index, node)
         ]
-        text = _ESCAPE.sub(r"\1", node.pattern) if isinstance(node, nodes.Wildcard) else node.text
+        text = without_backslashes(node.pattern) if isinstance(node, nodes.Wildcard) else node.text
         return _either(parts, count, label, None if isinstance(node, nodes.Term) else text)
 
     return run

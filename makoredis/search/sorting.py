@@ -10,7 +10,7 @@ import numpy as np
 
 from makoredis.search.arrays import Floats, Places
 from makoredis.search.definition import Attribute, Kind
-from makoredis.search.index import SearchIndex
+from makoredis.search.index import SearchIndex, SortTexts
 
 _FEW: Final = 200
 """So many numbers are sorted as quickly as divided."""
@@ -66,22 +66,26 @@ class Unkept:
 Texts = list[str | None] | Unkept
 
 
-def texts_of(index: SearchIndex, number: int) -> Texts:
-    """The first value of another attribute by place, as it is compared.
+def texts_of(index: SearchIndex, number: int, places: Places) -> Texts:
+    """Returns the first value of another attribute by place, as it is compared, at least for some documents.
 
-    They are read when somebody sorts by them, and kept for the next time. A bounded index keeps only tags, and what is
+    They are read when a query sorts them, and kept for the next time. A bounded index keeps only tags, and what is
     declared sortable.
     """
     attribute = index.definition.attributes[number]
     if index.is_bounded and not attribute.is_sortable and attribute.kind != Kind.TAG:
         index.sort_texts.pop(number, None)
-        index.sort_bytes.pop(number, None)
         return Unkept(partial(_text_at, index, number))
-    texts = index.sort_texts.setdefault(number, [])
-    new = [_text_at(index, number, place) for place in range(len(texts), index.size)]
-    texts += new
-    index.sort_bytes[number] = index.sort_bytes.get(number, 0) + 8 * len(new) + sum(map(getsizeof, filter(None, new)))
-    return texts
+    kept = index.sort_texts.setdefault(number, SortTexts())
+    added = index.size - len(kept.texts)
+    kept.texts += [None] * added
+    kept.is_read += bytes(added)
+    kept.size += 9 * added
+    for place in places[~np.frombuffer(kept.is_read, np.bool_)[places]].tolist():
+        kept.texts[place] = text = _text_at(index, number, place)
+        kept.is_read[place] = True
+        kept.size += getsizeof(text) if text else 0
+    return kept.texts
 
 
 def _text_at(index: SearchIndex, number: int, place: int) -> str | None:

@@ -45,10 +45,8 @@ def similar(index: SearchIndex, term: Term, distance: int) -> dict[str, int]:
         for lexicon in column.vocabulary.lexicons():
             for word in lexicon.near(term.text, distance):
                 if word[0] not in SIGNS and alive[column.places(word)].any():
-                    has = np.zeros(index.size, np.bool_)
-                    for each in text_columns(index, None):
-                        has[each.places(word)] = True
-                    found[word] = int(np.count_nonzero(has & alive))
+                    places = np.concatenate([each.places(word) for each in text_columns(index, None)])
+                    found[word] = len(np.unique(places[alive[places]]))
     return found
 
 

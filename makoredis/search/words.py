@@ -1,7 +1,7 @@
 """How a text becomes words: between blanks and punctuation, in lower case, without stop words.
 
 A backslash makes the next character part of a word. A line break is no separator, it is left out (as Redis does it).
-Chinese is not divided into words.
+Chinese is not divided into words, so new indexes cannot have that language.
 """
 
 import re
@@ -38,6 +38,11 @@ def lower_case(text: str) -> str:
     return text.replace("\u03a3", "\u03c3").lower()
 
 
+def without_backslashes(text: str) -> str:
+    """Replaces each backslash and the character behind it by that character."""
+    return _ESCAPE.sub(r"\1", text)
+
+
 def words_of(text: str) -> list[str]:
     """A text's words in order, stop words too."""
     if "\\" not in text and (text.isascii() or text.isprintable()):  # so that all white space is between words
@@ -50,6 +55,6 @@ def words_with_places(text: str) -> Iterator[tuple[str, int, int]]:
     """The same, each with its beginning and end in the text."""
     end = text.find("\0")
     for match in _WORD.finditer(text, 0, len(text) if end < 0 else end):
-        word = lower_case(_ESCAPE.sub(r"\1", match[0]).translate(_CONTROLS))
+        word = lower_case(without_backslashes(match[0]).translate(_CONTROLS))
         if word:
             yield word, match.start(), match.end()

@@ -15,7 +15,7 @@ from makoredis.commands.search.cursors import open_cursor
 from makoredis.commands.search.engine import index_of
 from makoredis.commands.search.meaning import meaning_of
 from makoredis.commands.search.questions import Asker, question
-from makoredis.commands.search.results import Results, Shown
+from makoredis.commands.search.results import Results, Shown, check_format
 from makoredis.commands.search.rows import SCORE, Reader, with_arrays
 from makoredis.data.access import Access
 from makoredis.search.aggregation.packed import PackedColumn
@@ -228,8 +228,7 @@ def show(definition: Definition, words: Sequence[bytes], found: list[Found], ask
     """The reply. Raises: ClientError."""
     aggregation, progress = parse_aggregation(words), Progress()
     query = aggregation.query
-    if query.is_expanded and (asker.protocol == 2 or not definition.is_json):
-        raise ClientError(f"EXPAND format is only supported with {'RESP3' if asker.protocol == 2 else 'JSON'}")
+    check_format(definition, query, asker.protocol)
     plan = Plan(definition, aggregation, found[0].distances, Random(asker.now_ms))
     if any(each.passed is not None for each in found):
         from makoredis.commands.search.windows import documents
@@ -237,7 +236,7 @@ def show(definition: Definition, words: Sequence[bytes], found: list[Found], ask
         rows = plan.run(documents(plan, found), progress, first=plan.leading)
     else:
         rows = plan.run(_documents(plan, found, has_arrays=plan.has_arrays), progress)
-    hidden = {definition.language_field, definition.score_field, definition.payload_field}
+    hidden = definition.hidden_fields()
     is_cut = any(each.is_cut for each in found)
     shown = Shown(hidden, is_expanded=query.is_expanded, has_content=query.has_content, is_cut=is_cut)
     results = Results(plan.results, rows, progress, shown)

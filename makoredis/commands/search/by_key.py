@@ -16,7 +16,7 @@ from makoredis.commands.search.documents import condition_of
 from makoredis.commands.search.words import MISSING, Words
 from makoredis.data.access import Access
 from makoredis.data.values import Hash
-from makoredis.search.definition import LANGUAGES, Definition
+from makoredis.search.definition import Definition, language_named, refuse_chinese
 from resp.numbers import strtod
 from resp.replies import OK, Reply, Simple
 
@@ -71,8 +71,9 @@ def _parse_document(arguments: tuple[bytes, ...]) -> tuple[dict[bytes, bytes], t
         options[name] = b"" if name in _FLAGS else words.word(name.decode())
     if len(words) % 2:
         raise ClientError("Fields must be specified in FIELD VALUE pairs")
-    if options.get(b"LANGUAGE", b"english").decode(errors="replace").lower() not in LANGUAGES:
+    if (language := language_named(options.get(b"LANGUAGE", b"english"))) is None:
         raise ClientError("Unsupported language")
+    refuse_chinese(language)
     if score != 1 or b"PARTIAL" in options:
         options[b"SCORE"] = arguments[0]
     return options, arguments[len(arguments) - len(words) :]
@@ -115,6 +116,6 @@ def _fields(access: Access, definition: Definition, key: bytes) -> Reply:
     value = access.get(key)
     if not isinstance(value, Hash):
         return None
-    hidden = {definition.language_field, definition.score_field, definition.payload_field} - {b""}
+    hidden = definition.hidden_fields()
     fields = access.unexpired(value).fields
     return [each for name, content in fields.items() if name not in hidden for each in (name, content)]

@@ -14,7 +14,15 @@ from makoredis.commands.arguments import INT64_MIN
 from makoredis.commands.json.path import parse_query
 from makoredis.commands.search.words import UNKNOWN, Words, bad_arguments
 from makoredis.search.aggregation.expressions import parse
-from makoredis.search.definition import COMPRESSIONS, ELEMENT_BYTES, LANGUAGES, Attribute, Definition, Kind, VectorForm
+from makoredis.search.definition import (
+    COMPRESSIONS,
+    ELEMENT_BYTES,
+    Attribute,
+    Definition,
+    Kind,
+    VectorForm,
+    language_named,
+)
 
 _Read = Callable[[Words], dict[str, Any]]
 """Reads what stands behind an option. Returns values for fields of `Attribute`."""
@@ -92,9 +100,9 @@ def _check(given: dict[str, Any], options: list[bytes]) -> None:
         score = Words([given["score"]])
         given["score"] = _between(score, 0, 1, "Invalid score")
     if "language" in given:
-        given["language"] = given["language"].lower()
-        if given["language"].decode(errors="replace") not in LANGUAGES:
+        if (language := language_named(given["language"])) is None:
             raise ClientError("Invalid language")
+        given["language"] = language.encode()
     index_all = given.pop("options", b"DISABLE").upper()
     if index_all not in (b"ENABLE", b"DISABLE"):
         raise ClientError("Invalid argument for `INDEXALL`, use ENABLE/DISABLE")

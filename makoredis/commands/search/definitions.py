@@ -19,13 +19,13 @@ from makoredis.commands.search.definition_arguments import (
     parse_definition,
     with_attributes,
 )
-from makoredis.commands.search.engine import engine_of, index_of
+from makoredis.commands.search.documents import type_of_documents
+from makoredis.commands.search.engine import engine_of, index_of, searched
 from makoredis.commands.search.words import Words
 from makoredis.data.access import Access
 from makoredis.data.keyspace import kind_of
-from makoredis.data.values import Document, Hash
 from makoredis.search.catalog import definitions, find_alias, find_definition, index_entry
-from makoredis.search.definition import Definition, decode_definition
+from makoredis.search.definition import Definition, decode_definition, refuse_chinese
 from resp.replies import OK, SetReply, Simple
 
 _KEEP: Final = b"_FORCEKEEPDOCS"
@@ -35,6 +35,7 @@ _KEEP: Final = b"_FORCEKEEPDOCS"
 @command("FT.CREATE", "Creates an index over hashes or JSON documents.")
 def create(access: Access, name: bytes, *words: bytes) -> Simple:
     definition, options = new_definition(access, name, words), options_of(words)
+    refuse_chinese(definition.language.decode())
     if TEMPORARY in options:
         raise ClientError("TEMPORARY is refused, because indexes do not expire; leave it out, and use FT.DROPINDEX")
     if SKIP_SCAN in options and _has_documents(access, definition):
@@ -71,7 +72,7 @@ def may_read_keys(name: str, argv: Sequence[bytes]) -> bool:
 def _has_documents(access: Access, definition: Definition) -> bool:
     """Returns whether a key of the index's type has one of its prefixes."""
     access.walk(None)
-    database, prefixes, kind = access.database, tuple(definition.prefixes), Document if definition.is_json else Hash
+    database, prefixes, kind = access.database, tuple(definition.prefixes), type_of_documents(definition)
     for key in filter(lambda key: key.startswith(prefixes), database.keys()):
         content = database.stored(key)
         if content is not None and kind_of(content) is kind and not access.has_expired(key):
@@ -130,7 +131,7 @@ def clear(access: Access, encoded: bytes) -> Simple:
 
 
 def _delete_documents(access: Access, definition: Definition) -> None:
-    del_(access.in_database(0) if access.number else access, *index_of(access, definition).places)
+    del_(searched(access), *index_of(access, definition).places)
 
 
 @command("FT.DROP", "Deletes an index and its documents, or with KEEPDOCS only the index.")

@@ -12,15 +12,20 @@ from xxhash import xxh3_64_intdigest
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.json.path import parse_query
-from makoredis.commands.search.rows import json_value
-from makoredis.data import values
+from makoredis.data import json_text, values
 from makoredis.data.json_text import Json
 from makoredis.data.values import Hash, Value
 from makoredis.search.aggregation.expressions import parse, properties
 from makoredis.search.aggregation.functions import BETWEEN_COORDINATES
 from makoredis.search.aggregation.values import MISSING, number_of
 from makoredis.search.aggregation.values import Value as Computed
-from makoredis.search.definition import LANGUAGES, Attribute, Definition, Kind, VectorForm
+from makoredis.search.definition import (
+    Attribute,
+    Definition,
+    Kind,
+    VectorForm,
+    language_named,
+)
 from resp.numbers import parse_double, strtod
 
 if TYPE_CHECKING:
@@ -52,6 +57,11 @@ class Unfit(Exception):
         super().__init__(text)
         self.number = number
         self.text = text
+
+
+def type_of_documents(definition: Definition) -> type:
+    """Returns the type of the values that an index covers."""
+    return values.Document if definition.is_json else Hash
 
 
 def reader_of(definition: Definition) -> Reader:
@@ -93,7 +103,7 @@ def _digest_and_size(contents: Any) -> tuple[int, int]:
 
 def texts_reader(definition: Definition) -> Callable[[Value | None, int], Sequence[str]]:
     """What reads a document's texts for an attribute, of which it gets the number, as they are."""
-    kind = values.Document if definition.is_json else Hash
+    kind = type_of_documents(definition)
     find_of, converters = (_find_in_json, _FROM_JSON) if definition.is_json else (_find_in_hash, _FROM_HASH)
     readers = [
         (find_of(each.identifier), converters[Kind.TAG if each.kind == Kind.TAG else Kind.TEXT](each))
@@ -149,6 +159,14 @@ def _property(definition: Definition, name: bytes) -> Callable[[bytes, Any], Com
     return lambda key, value: MISSING if (text := value.get(path)) is None else text
 
 
+def json_value(value: Json) -> Computed:
+    if type(value) is str:
+        return value.encode()
+    if value is None:
+        return None
+    return float(value) if isinstance(value, int | float) else json_text.encode(value)
+
+
 def _score_reader(definition: Definition, find_of: Callable[[bytes], _Find]) -> Callable[[Any], float]:
     usual = definition.score
     if not definition.score_field:
@@ -173,8 +191,7 @@ def _language_reader(definition: Definition, find_of: Callable[[bytes], _Find]) 
     def read(value: Any) -> str:
         content = find(value)
         content = content[0] if type(content) is list else content
-        name = content.decode(errors="replace") if isinstance(content, bytes) else content
-        return name.lower() if type(name) is str and name.lower() in LANGUAGES else usual
+        return (language_named(content) if isinstance(content, bytes | str) else None) or usual
 
     return read
 

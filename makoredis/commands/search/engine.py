@@ -2,7 +2,8 @@
 
 Whoever changes keys only notes which (`Keyspace.changes`). They are read again before the next query, or in the
 background, whichever comes first, so a write costs next to nothing more and a query sees all that it may see: what its
-own transaction has changed, too. What is taken back later is noted again.
+own transaction has changed, too. What is taken back later is noted again. A deadline that passes is no change of a
+key, so each index knows until when it has read its own documents right (`validity`).
 
 A query that would have to read many documents first is refused with `BEHIND`. Its client's node retries it, while the
 background job catches up.
@@ -14,11 +15,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from makoredis.base.errors import BadValue, ClientError
 from makoredis.base.record import changed
-from makoredis.commands.search.documents import Unfit, reader_of, texts_reader
+from makoredis.commands.search.documents import Unfit, reader_of, texts_reader, type_of_documents
+from makoredis.commands.search.validity import Validity
 from makoredis.data.access import Access
 from makoredis.data.changes import Changes
 from makoredis.data.keyspace import Keyspace, kind_of
-from makoredis.data.values import Document, Hash, Value
+from makoredis.data.values import Hash, Value
 from makoredis.search.definition import Definition
 
 if TYPE_CHECKING:
@@ -41,11 +43,14 @@ class _Kept:
     def __init__(self, definition: Definition, index: "SearchIndex") -> None:
         self.definition = definition
         self.index = index
-        self.kind = Document if definition.is_json else Hash
+        self.kind = type_of_documents(definition)
         self.is_building = True
         """Whether it has never been current."""
         self.is_awaited = False
         """Whether a query has been refused since it was last current."""
+        self.asked_ms = 0
+        """The time of the latest query that had to wait. The job reads as of that, if its own clock lags."""
+        self.validity = Validity()
         self._noted: dict[bytes, None] = {}
         self._next: list[bytes] = []
         """Those that were noted before, the newest first."""
@@ -102,6 +107,7 @@ class _Kept:
         """Reads up to so many of the keys that wait."""
         if count >= self.waiting:
             self.is_building = self.is_awaited = False
+            self.asked_ms = 0
         for _ in range(min(count, self.waiting)):
             if not self._next:
                 self._next, self._noted = [*reversed(self._noted)], {}
@@ -109,6 +115,7 @@ class _Kept:
             self._next.pop()  # only now, because a read from the disk may fail
 
     def _update(self, access: Access, key: bytes) -> None:
+        self.validity.note_reading(access, key)
         try:
             value = self._value(access, key)
             document = self._read_document(key, value) if type(value) is self.kind else None
@@ -166,7 +173,7 @@ class SearchEngine:
 
         Raises: ClientError with `BEHIND`, and sets `access.lacks_index`, if the request had better wait for the job.
         """
-        view = access.in_database(0) if access.number else access  # no other is searched
+        view = searched(access)
         self.watch()
         kept = self._kept(view, definition)
         index, config, database = kept.index, access.space.config, self.space.databases[0]
@@ -183,14 +190,16 @@ class SearchEngine:
         # In a workspace a swap changes the ids, so an effect on any database may be on this one's keys.
         is_any, id = access.has_own_indexes(), database.id
         changed = {each.key: None for each in access.effects if each.key is not None and (is_any or each.db == id)}
-        passing = [*changed, *database.due_keys(access.now_ms), *database.marked]
+        passing = [*changed, *database.marked]
+        kept.note(kept.validity.take_ended(view))
         if may_wait and (kept.unlisted is not None or kept.waiting > _AT_ONCE_MAX + len(passing)):
             kept.is_awaited = access.lacks_index = True
+            kept.asked_ms = access.now_ms
             self._busy = {kept: None} | self._busy
             raise ClientError(f"{BEHIND} {len(index)} of {len(index) + kept.lacking} documents; try again later")
         index.uses += 1
         self._sizes.pop(kept, None)
-        kept.note(passing)
+        kept.note([*kept.validity.take_premature(view), *passing])
         try:
             kept.read(view, kept.waiting)
         finally:
@@ -213,7 +222,9 @@ class SearchEngine:
             if kept.unlisted is not None:
                 kept.list_keys(_LISTED_PER_STEP)
             else:
-                kept.read(access, count)
+                view = access.in_database(0)
+                view.now_ms = max(access.now_ms, kept.asked_ms)
+                kept.read(view, count)
             if not kept.is_awaited or kept.is_current:  # a long build must not hold up the other indexes
                 del self._busy[kept]
             if not kept.is_current:
@@ -238,7 +249,7 @@ class SearchEngine:
         """Returns the bytes and the number of documents of each index."""
         for kept in self._indexes.values() if len(self._sizes) < len(self._indexes) else ():
             if kept not in self._sizes:
-                self._sizes[kept] = kept.index.memory_bytes(), len(kept.index)
+                self._sizes[kept] = kept.index.memory_bytes() + kept.validity.memory_bytes(), len(kept.index)
         return self._sizes.values()
 
     def retain(self, definitions: Iterable[Definition]) -> None:
@@ -269,7 +280,8 @@ class SearchEngine:
             for kept in self.covering(key):
                 content, index = database.stored(key), kept.index
                 is_document = content is not None and kind_of(content) is kept.kind
-                if is_document or access.effects or key in index.places or key in index.refusals:
+                was_document = key in index.places or key in index.refusals or key in kept.validity
+                if is_document or was_document or access.effects:
                     kept.note((key,))
                     self._busy[kept] = None
 
@@ -308,12 +320,17 @@ class SearchEngine:
         return kept
 
     def _keys(self, access: Access, definition: Definition) -> Iterator[bytes | None]:
-        kind = Document if definition.is_json else Hash
+        kind = type_of_documents(definition)
         access.walk(None, kind)
         database = self.space.databases[0]
         for number in database.used_slots():
             for key, its_kind in database.kinds(number):
                 yield key if its_kind is kind else None
+
+
+def searched(access: Access) -> Access:
+    """Returns a transaction's view of database 0, which is the only one that has indexes."""
+    return access.in_database(0) if access.number else access
 
 
 def engine_of(space: Keyspace) -> SearchEngine:

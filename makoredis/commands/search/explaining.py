@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 
 from makoredis.base.record import Wire
 from makoredis.commands.search.meaning import meaning_of
@@ -24,11 +25,12 @@ def find(access: Access, definition: Definition, words: Sequence[bytes]) -> Noth
 def _shown_by(reply: Callable[[str], Reply]) -> Callable[[Definition, Sequence[bytes], list[Nothing], Asker], Reply]:
     def show(definition: Definition, words: Sequence[bytes], found: list[Nothing], asker: Asker) -> Reply:
         """Raises: ClientError."""
-        from makoredis.search.text.entries import expansion_of
+        from makoredis.search.text.entries import expansion_of, synonyms_of
 
         # What the request says of all words alike is not shown at each.
         request = replace(parse_request(words), fields=[], slop=-1, is_in_order=False)
-        return reply(explain(meaning_of(definition, request), lambda term: expansion_of(term, definition)))
+        expand = partial(expansion_of, definition=definition, synonyms=synonyms_of(definition))
+        return reply(explain(meaning_of(definition, request), expand))
 
     return show
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.record import Wire
-from makoredis.commands.search.engine import index_of
+from makoredis.commands.search.engine import index_of, searched
 from makoredis.commands.search.hybrid_request import HybridRequest, VectorSearch, parse_hybrid
 from makoredis.commands.search.meaning import meaning_of
 from makoredis.commands.search.questions import Asker, question
@@ -123,7 +123,7 @@ def find(access: Access, definition: Definition, words: Sequence[bytes]) -> Foun
     matching = Matching(index_of(access, definition))
     index = matching.index
     fitting = index.ordered(matching.find(node))
-    payload_of = payload_reader(access.in_database(0) if access.number else access, definition)
+    payload_of = payload_reader(searched(access), definition)
     yardstick = replace(yardstick_of(query, payload_of), counts_tags=False)
     worth = scores(matching, node, fitting, yardstick)
     best = smallest(-worth, window)
@@ -218,7 +218,7 @@ def show(definition: Definition, words: Sequence[bytes], found: list[Found], ask
     query = request.aggregation.query
     plan = _Plan(definition, request, Random(asker.now_ms))
     total, rows = plan.run(_documents(plan, definition, request, found))
-    hidden = {definition.language_field, definition.score_field, definition.payload_field}
+    hidden = definition.hidden_fields()
     is_cut = any(each.is_cut for each in found)
     shown = Shown(hidden, is_expanded=query.is_expanded, has_content=True, is_cut=is_cut)
     _, results, warnings = Results(plan.results, rows, Progress(), shown).next_rows(None)

@@ -5,7 +5,7 @@ from typing import Final
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.search.request import CircleFilter, NumberFilter, Request
-from makoredis.search.definition import LANGUAGES, Definition, Kind
+from makoredis.search.definition import Definition, Kind, language_named, refuse_chinese
 from makoredis.search.query import nodes
 from makoredis.search.query.grammar import fault_of_circle
 from makoredis.search.query.nodes import Node
@@ -23,9 +23,11 @@ def meaning_of(definition: Definition, request: Request) -> Node:
 
 
 def _read(definition: Definition, request: Request) -> Node:
-    language = "" if request.language is None else printable(request.language).lower()
-    if language and language not in LANGUAGES:
+    language = language_named(request.language) if request.language else ""
+    if language is None:
         raise ClientError("No such language")
+    if language.encode() != definition.language:
+        refuse_chinese(language)
     options = QueryOptions(
         dialect=request.dialect,
         parameters=request.parameters or {},

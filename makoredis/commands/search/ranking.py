@@ -110,7 +110,7 @@ def _by_attribute(
     if numbers is not None:
         return by_number(places, numbers, count, is_descending=request.is_descending), partial(_number, numbers)
     assert number is not None
-    texts = texts_of(index, number)
+    texts = texts_of(index, number, places)
     return by_text(places, texts, count, is_descending=request.is_descending), partial(_text, texts)
 
 

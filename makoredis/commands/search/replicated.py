@@ -18,7 +18,7 @@ def _is_index(access: Access, name: bytes) -> bool:
 
 @command("FT._CREATEIFNX", "Creates an index if there is none of that name.")
 def create(access: Access, name: bytes, *words: bytes) -> Simple:
-    """Ignores SKIPINITIALSCAN and TEMPORARY, as an import does: the Redis has already accepted this index."""
+    """Takes what FT.CREATE refuses, as an import does: the Redis has already accepted this index."""
     return OK if usual.is_index(access, name) else usual.add_index(access, usual.new_definition(access, name, words))
 
 

@@ -6,10 +6,12 @@ from typing import Any, Final
 
 from makoredis.base.errors import ClientError
 from makoredis.base.record import record
+from makoredis.commands.search.request import Request
 from makoredis.data.json_text import Json, decode
 from makoredis.search.aggregation.expressions import MATCHED_TERMS
 from makoredis.search.aggregation.steps import EVERYTHING, Progress, Row, Table
 from makoredis.search.aggregation.values import MISSING, JsonValues, Value, number_text
+from makoredis.search.definition import Definition
 from resp.replies import Double, Map, Reply, Simple
 
 WORDS_CUT: Final = Simple("Max prefix expansions limit was reached")
@@ -119,3 +121,9 @@ def expanded(value: Json) -> Any:
     if (type(value) is float and not value.is_integer()) or (value is not None and not -(2**63) <= value < 2**63):
         return Double(float(value))
     return None if value is None else int(value)
+
+
+def check_format(definition: Definition, request: Request, protocol: int) -> None:
+    """Refuses FORMAT EXPAND where the reply cannot have it. Raises: ClientError."""
+    if request.is_expanded and (protocol == 2 or not definition.is_json):
+        raise ClientError(f"EXPAND format is only supported with {'RESP3' if protocol == 2 else 'JSON'}")

@@ -26,7 +26,7 @@ _KEY: Final = b"__key"
 def fields_reader(definition: Definition, request: Request) -> FieldsOf:
     """What a request shows of each document: never the fields that tell the index about it."""
     read = _json_reader(definition, request) if definition.is_json else _hash_reader(definition, request)
-    hidden = {definition.language_field, definition.score_field, definition.payload_field} - {b""}
+    hidden = definition.hidden_fields()
     if not hidden:
         return read
 

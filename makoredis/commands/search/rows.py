@@ -4,10 +4,12 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 from makoredis.commands.json.path import parse_query
+from makoredis.commands.search.documents import json_value
+from makoredis.commands.search.engine import searched
 from makoredis.commands.search.ranking import payload_reader, yardstick_of
 from makoredis.commands.search.request import Request
 from makoredis.data.access import Access
-from makoredis.data.json_text import Json, decode, encode
+from makoredis.data.json_text import decode, encode
 from makoredis.search.aggregation.steps import Origin, Source
 from makoredis.search.aggregation.values import MISSING, JsonValues, Value
 from makoredis.search.definition import Attribute, Kind
@@ -31,7 +33,7 @@ class Reader:
 
     def __init__(self, access: Access, matching: "Matching", node: Node, request: Request) -> None:
         """Raises: ClientError if there is no such scorer."""
-        self._access = access.in_database(0) if access.number else access
+        self._access = searched(access)
         self._matching = matching
         self._index = matching.index
         self._node = node
@@ -87,7 +89,7 @@ class Reader:
     def _kept_texts(self, attribute: Attribute, places: "Places") -> list[str | None]:
         from makoredis.search.sorting import texts_of
 
-        known = texts_of(self._index, self._index.numbers[attribute.name])
+        known = texts_of(self._index, self._index.numbers[attribute.name], places)
         return list(map(known.__getitem__, places.tolist()))
 
     def _values(self, places: "Places") -> Iterator[Any]:
@@ -124,11 +126,3 @@ def all_found(text: Value) -> Value:
             return MISSING
         first = first[0]
     return JsonValues(json_value(first), text)
-
-
-def json_value(value: Json) -> Value:
-    if type(value) is str:
-        return value.encode()
-    if value is None:
-        return None
-    return float(value) if isinstance(value, int | float) else encode(value)

@@ -12,13 +12,13 @@ from msgspec import DecodeError
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.record import Wire, field
-from makoredis.commands.search.engine import index_of
+from makoredis.commands.search.engine import index_of, searched
 from makoredis.commands.search.highlighting import check_highlights, highlighter
 from makoredis.commands.search.meaning import meaning_of
 from makoredis.commands.search.questions import Asker, question
 from makoredis.commands.search.ranking import Ranking, SortKey, payload_reader, rank, yardstick_of
 from makoredis.commands.search.request import Request, parse_request
-from makoredis.commands.search.results import WORDS_CUT, expanded
+from makoredis.commands.search.results import WORDS_CUT, check_format, expanded
 from makoredis.commands.search.returning import Fields, FieldsOf, fields_reader
 from makoredis.data.access import Access
 from makoredis.data.json_text import decode
@@ -102,7 +102,7 @@ class _Reader:
     """
 
     def __init__(self, access: Access, matching: "Matching", request: Request, node: Node) -> None:
-        self._access = access.in_database(0) if access.number else access
+        self._access = searched(access)
         self._matching = matching
         self._index = matching.index
         self._request = request
@@ -167,8 +167,7 @@ def _encoded(explanation: Any) -> Any:
 def show(definition: Definition, words: Sequence[bytes], found: list[Hits], asker: Asker) -> Reply:
     """The reply. Raises: ClientError."""
     request = parse_request(words)
-    if request.is_expanded and (asker.protocol == 2 or not definition.is_json):
-        raise ClientError(f"EXPAND format is only supported with {'RESP3' if asker.protocol == 2 else 'JSON'}")
+    check_format(definition, request, asker.protocol)
     total, hits = _merged(request, found)
     begin = request.offset - found[0].skipped
     hits = hits[begin : begin + request.count]

@@ -15,7 +15,7 @@ from makoredis.search.columns.points import Points
 from makoredis.search.columns.shapes import Shapes
 from makoredis.search.columns.tags import Tags
 from makoredis.search.columns.vectors import Vectors
-from makoredis.search.matching.patterns import byte_length, matcher
+from makoredis.search.matching.patterns import is_too_short, matcher
 from makoredis.search.matching.vector_options import check_options
 from makoredis.search.query import nodes
 from makoredis.search.shapes.solids import parse_shape
@@ -49,8 +49,8 @@ def _tags(matching: "Matching", node: nodes.Tags) -> Mask:
         for value in node.values:
             if isinstance(value, nodes.Term):
                 found[column.having(value.text)] = True
-            elif isinstance(value, nodes.Wildcard) or byte_length(value.text) >= matching.index.affix_min:
-                found[column.matching(matcher(value, column.normalized))] = True
+            elif not is_too_short(value, matching.index):
+                found[column.matching(*matcher(value, column.normalized))] = True
     return found
 
 

@@ -1,18 +1,17 @@
 """Which entries of an index a node of a query asks for (needs numpy)."""
 
-import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import TypeAlias, TypeGuard
 
 import numpy as np
 
 from makoredis.search.index import SearchIndex
-from makoredis.search.matching.patterns import byte_length
+from makoredis.search.matching.patterns import is_too_short
 from makoredis.search.query import nodes
 from makoredis.search.text.column import TextColumn
 from makoredis.search.text.entries import entries_of_term
 from makoredis.search.text.vocabulary import Lexicon, Look
-from makoredis.search.words import lower_case
+from makoredis.search.words import lower_case, without_backslashes
 
 Words: TypeAlias = nodes.Term | nodes.Affix | nodes.Wildcard | nodes.Fuzzy
 """Nodes that mean one word of a text, whichever it is."""
@@ -35,7 +34,7 @@ def text_columns(index: SearchIndex, fields: tuple[bytes, ...] | None) -> list[T
 def entries_of(index: SearchIndex, node: Words) -> list[str]:
     """Any of these entries is what a node means."""
     if isinstance(node, nodes.Term):
-        return entries_of_term(node, index.definition)
+        return entries_of_term(node, index.definition, index.synonyms)
     entries = _similar(index, node)[: index.expansions_max]
     has_empty = isinstance(node, nodes.Fuzzy) and node.finds_empty and len(node.text) <= node.distance
     return [*entries, ""] if has_empty else entries
@@ -48,7 +47,7 @@ def means_more(index: SearchIndex, node: Words) -> bool:
 
 def _similar(index: SearchIndex, node: nodes.Affix | nodes.Wildcard | nodes.Fuzzy) -> list[str]:
     """What a part of a word, or a pattern, stands for. There may be too many."""
-    if isinstance(node, nodes.Affix) and byte_length(node.text) < index.affix_min:
+    if is_too_short(node, index):
         return []
     method, arguments = _question(node)
     looks = []
@@ -88,7 +87,7 @@ def _question(
     if isinstance(node, nodes.Fuzzy):
         return Lexicon.near, (node.text, node.distance)
     if isinstance(node, nodes.Wildcard):
-        return Lexicon.like, (lower_case(re.sub(r"\\(.?)", r"\1", node.pattern)),)
+        return Lexicon.like, (lower_case(without_backslashes(node.pattern)),)
     if node.has_before:
         return Lexicon.containing, (lower_case(node.text), not node.has_behind)
     return Lexicon.beginning, (lower_case(node.text),)

@@ -3,29 +3,32 @@
 import re
 from collections.abc import Callable
 
-from makoredis.search.query.nodes import Affix, Wildcard
+from makoredis.search.index import SearchIndex
+from makoredis.search.query.nodes import Affix, Node, Wildcard
 
 
-def byte_length(text: str) -> int:
-    return len(text.encode(errors="surrogateescape"))
+def is_too_short(node: Node, index: SearchIndex) -> bool:
+    """Returns whether a node is an affix below the index's minimum, which finds nothing."""
+    return isinstance(node, Affix) and len(node.text.encode(errors="surrogateescape")) < index.affix_min
 
 
-def matcher(node: Affix | Wildcard, normalized: Callable[[str], str]) -> Callable[[str], object]:
-    """What says whether a word is meant.
+def matcher(node: Affix | Wildcard, normalized: Callable[[str], str]) -> tuple[str, Callable[[str], object]]:
+    """Returns the prefix of all tags that a node means, and a test for them.
 
     Args:
         normalized: makes of the query's text what words are compared with, such as lower case.
     """
     if isinstance(node, Wildcard):
-        return re.compile(_expression(normalized(node.pattern)), re.DOTALL).fullmatch
+        pattern = normalized(node.pattern).replace("\\", "")  # a backslash makes no difference, as in RediSearch
+        return re.split(r"[*?]", pattern)[0], re.compile(_expression(pattern), re.DOTALL).fullmatch
     text = normalized(node.text)
-    if node.has_before and node.has_behind:
-        return lambda word: text in word
-    return (lambda word: word.endswith(text)) if node.has_before else (lambda word: word.startswith(text))
+    if not node.has_before:
+        return text, lambda word: True
+    return "", (lambda word: text in word) if node.has_behind else (lambda word: word.endswith(text))
 
 
 def _expression(pattern: str) -> str:
-    """`*` is anything, `?` is one letter. A backslash makes no difference, as in RediSearch."""
-    first, *rest = (".".join(map(re.escape, part.split("?"))) for part in pattern.replace("\\", "").split("*"))
+    """`*` is anything, `?` is one letter."""
+    first, *rest = (".".join(map(re.escape, part.split("?"))) for part in pattern.split("*"))
     # The earliest match of a part between two stars is always right. Trying the others takes exponential time.
     return first + "".join(f"(?>.*?{part})" for part in rest[:-1]) + (f".*{rest[-1]}" if rest else "")

@@ -30,13 +30,13 @@ from makoredis.search.query.nodes import (
     Union,
 )
 from makoredis.search.query.options import QueryOptions
-from makoredis.search.query.tokens import Token, tokenize
+from makoredis.search.query.tokens import ESCAPABLE, Token, tokenize
 from makoredis.search.words import lower_case, stop_words_of
 from resp.numbers import strtod
 
 _DEPTH_MAX: Final = 200
 """So deep expressions may be within each other."""
-_ESCAPE: Final = re.compile(r"\\([!-/:-@\[-`{-~ \t-\r])")
+_ESCAPE: Final = re.compile(rf"\\({ESCAPABLE})")
 _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,18}")
 _BOOLEANS: Final = {"true": True, "1": True, "false": False, "0": False}
 _VECTOR_OPTIONS: Final = (

@@ -26,7 +26,9 @@ class Token:
 
 
 _PLAIN: Final = r"[0-9A-Za-z_\x80-\U0010ffff]"
-_ESCAPE: Final = r"\\[!-/:-@\[-`{-~\ \t-\r]"
+ESCAPABLE: Final = r"[!-/:-@\[-`{-~\ \t-\r]"
+"""The characters that a backslash makes part of a word in a query: punctuation and white space."""
+_ESCAPE: Final = rf"\\{ESCAPABLE}"
 _LETTER: Final = rf"(?:{_PLAIN}|{_ESCAPE})"
 _WORD: Final = rf"(?>(?:{_PLAIN}+|{_ESCAPE})+)"
 _END: Final = rf"(?!{_LETTER}|\*)"

@@ -74,7 +74,7 @@ def entries_in_text(word: str, attribute: Attribute, language: str, synonyms: Sy
         yield "<" + sound
 
 
-def entries_of_term(term: Term, definition: Definition) -> list[str]:
+def entries_of_term(term: Term, definition: Definition, synonyms: Synonyms) -> list[str]:
     """What a query's word asks for: first itself, then all that it is expanded to. Raises: ClientError."""
     attributes, expander = text_attributes(definition, term.fields), term.modifiers.expander
     is_stemmed = any(attribute.is_stemmed for attribute in attributes)
@@ -82,7 +82,7 @@ def entries_of_term(term: Term, definition: Definition) -> list[str]:
         return [term.text]
     entries = [term.text]
     if expander in ("DEFAULT", "SYNONYM"):
-        entries += synonyms_of(definition).get(term.text, ())
+        entries += synonyms.get(term.text, ())
     if expander == "PHONETIC" or (expander == "DEFAULT" and _has_sound(term, attributes)):
         entries.append("<" + sound_of(term.text))
     if expander in ("DEFAULT", "SBSTEM"):
@@ -91,13 +91,13 @@ def entries_of_term(term: Term, definition: Definition) -> list[str]:
     return entries
 
 
-def expansion_of(term: Term, definition: Definition) -> list[Term]:
+def expansion_of(term: Term, definition: Definition, synonyms: Synonyms) -> list[Term]:
     """The same as words, each with the attributes that it is looked for in: stems are only where texts have them."""
     stemmed = tuple(each.name for each in text_attributes(definition, term.fields) if each.is_stemmed)
-    everywhere = {term.text, *synonyms_of(definition).get(term.text, ())}
+    everywhere = {term.text, *synonyms.get(term.text, ())}
     return [
         Term(entry, term.fields if term.fields is None or entry in everywhere or entry[:1] == "<" else stemmed)
-        for entry in entries_of_term(term, definition)
+        for entry in entries_of_term(term, definition, synonyms)
     ]
 
 

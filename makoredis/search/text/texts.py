@@ -95,8 +95,9 @@ class Texts:
 
     def _bounds(self, places: Places) -> tuple[Places, Places]:
         """Where documents begin and end."""
-        bounds = np.append(np.frombuffer(self._starts, np.int64), len(self._forms))
-        return bounds[places], bounds[places + 1]
+        starts = np.frombuffer(self._starts, np.int64)
+        ends = np.where(places + 1 < len(starts), starts.take(places + 1, mode="clip"), len(self._forms))
+        return starts[places], ends
 
     def _sort(self) -> None:
         """Has all words in stretches."""

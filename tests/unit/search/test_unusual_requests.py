@@ -61,6 +61,6 @@ def test_unusual_options_get_a_reply(run):
 def test_tag_patterns_match_without_backtracking():
     words = ["".join(each) for length in range(5) for each in product("ab", repeat=length)]
     for pattern in map("".join, product("ab*?", repeat=5)):
-        matches = matcher(Wildcard(pattern), str)
+        matches = matcher(Wildcard(pattern), str)[1]
         assert [*filter(matches, words)] == [word for word in words if fnmatchcase(word, pattern)]
-    assert not matcher(Wildcard("*a" * 12 + "*b"), str)("a" * 60)
+    assert not matcher(Wildcard("*a" * 12 + "*b"), str)[1]("a" * 60)

@@ -4,7 +4,7 @@ import pytest
 
 from makoredis.search.definition import Attribute, Definition, Kind
 from makoredis.search.query.nodes import Modifiers, Term
-from makoredis.search.text.entries import entries_in_text, entries_of_term
+from makoredis.search.text.entries import entries_in_text, entries_of_term, synonyms_of
 from makoredis.search.words import stop_words_of, words_of, words_with_places
 
 
@@ -80,4 +80,4 @@ def test_a_query_asks_for_more_than_its_words(term: Term, entries: list[str]) ->
         Attribute(b"name", b"name", Kind.TEXT, phonetic=b"dm:en"),
     ]
     definition = Definition(b"idx", attributes=attributes, synonyms=[(b"1", [b"Kid", b"child"])])
-    assert entries_of_term(term, definition) == entries
+    assert entries_of_term(term, definition, synonyms_of(definition)) == entries
