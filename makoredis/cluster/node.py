@@ -11,7 +11,6 @@ from typing import Final, Protocol
 
 from makoredis.base import console
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import RENEWALS
 from makoredis.base.record import changed
 from makoredis.base.tls import Poller
 from makoredis.base.uptime import uptime_seconds
@@ -209,7 +208,6 @@ class Node(Host):
         self.inbox.add_receivers()
         self.identity = NodeIdentity(self.store, self.membership, self.resizer.hosting, self.outbox, self.rng)
         self.levels = self.identity.levels
-        shards.coordinator.timeouts.may_renew = self.levels.active >= RENEWALS
         if self.durability is Durability.INTERVAL:
             self._choose_syncs()
         load_decided(self.store, shards.knowledge)
@@ -328,7 +326,7 @@ class Node(Host):
     def note_local_command(self, *, is_running: bool) -> None:
         """Notes the start or end of a run that holds no lock on another node. Meanwhile, keepalives renew nothing."""
         if self.is_replicated:
-            self.keepalives.mark[0] = int(is_running and self.levels.active >= RENEWALS)
+            self.keepalives.mark[0] = int(is_running)
 
     def note_alive(self, peer: NodeId, *, is_working: bool) -> None:
         """Counts a peer as heard, because of a piece of a long message, or of a keepalive if it `is_working`."""
@@ -537,7 +535,6 @@ class Node(Host):
         self.beat()
         if self.transport is not None:
             self._note_long_messages(self.transport)
-        self.shards.coordinator.timeouts.may_renew = self.levels.active >= RENEWALS
         if self.is_replicated and self.disk.state is DiskState.RUNNING:
             self._marks.tick(self.shards, self.now(), self._mark_age_seconds())
         self.account_time()

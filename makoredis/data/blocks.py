@@ -213,7 +213,7 @@ def cut(
     Args:
         holds_values: False if no key counts as small.
         keys_max: replaces `BLOCK_KEYS`.
-        keeps_pages: whether resting keys stay in their pages, for `encode_stored`. It needs feature level 10.
+        keeps_pages: whether resting keys stay in their pages, for `encode_stored`.
     """
     found, position = Cut(last, keys_max or BLOCK_KEYS), first
     while position <= last:

@@ -687,7 +687,7 @@ class Database:
             if value is None or isinstance(value, Cold) or not may_rest(value, config):
                 continue
             use = self.uses.of_awake(key) or (written_ms and self.uses.at(written_ms))
-            if resting.add(number, key, value, deadline_ms, field_of(use), config.compresses):
+            if resting.add(number, key, value, deadline_ms, field_of(use)):
                 self._pop_awake(number, key)
                 self.forget_use(key)
                 if self._expires.pop(key) != 0:

@@ -186,7 +186,7 @@ class Keyspace:
 
     def packed(self) -> dict[int, tuple[int, bytes]]:
         """Returns, by stored id, the size and the dictionary of each database that packs keys, for a checkpoint."""
-        found = [(each, each.resting) for each in self.packing() if self.config.compresses]
+        found = [(each, each.resting) for each in self.packing()]
         return {
             self.stored_ids.of(db.id): (db.size, each.compressor.dictionary) for db, each in found if each is not None
         }

@@ -36,14 +36,12 @@ from makoredis.cluster.net.feed_messages import (
     FetchChanges,
 )
 from makoredis.cluster.net.messages import (
-    AwaitMetadata,
     BackupRequest,
     BackupResponse,
     EvictRequest,
     FetchMetadata,
     FloorsLogged,
     FullShards,
-    HasMetadata,
     Holds,
     RaiseFloor,
     SettingsNews,
@@ -59,7 +57,6 @@ from makoredis.fastpath.pool import Record
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.acl.log import AclLog
 from makoredis.server.config.config import Config
-from makoredis.server.config.newer_values import check_stated_levels
 from makoredis.server.crossshard.fetching import Fetching
 from makoredis.server.crossshard.scheduler import Scheduler
 from makoredis.server.execute.handlers import Handlers
@@ -280,7 +277,6 @@ class Server(Stages):
         propagation = self.settings.propagation
         of_propagation = self._announcing(SETTINGS, propagation.peer_message)
         of_floors = self._announcing(SETTINGS, propagation.floors.peer_message)
-        of_level9 = self._announcing(SETTINGS, propagation.level9.peer_message)
         receivers: dict[type, Callable[[NodeId, Any], None]] = {
             Submit: self._take_batch,
             ToShard: partial(self._take_for_shard, node.inbox.receivers[ToShard]),
@@ -302,7 +298,6 @@ class Server(Stages):
             **dict.fromkeys((SettingsRequest, SettingsNews), of_settings),
             **dict.fromkeys((FetchMetadata, Definitions), of_propagation),
             **dict.fromkeys((RaiseFloor, FloorsLogged), of_floors),
-            **dict.fromkeys((AwaitMetadata, HasMetadata), of_level9),
         }
         if self.reporter is not None:
             receivers.update(self.reporter.receivers())
@@ -336,8 +331,6 @@ class Server(Stages):
         config.name_unused(config.stated)
         self.memory.leave_out_since(loaded_bytes)
         self.config_changed()
-        if self.node.identity.is_admitted:
-            check_stated_levels(config.table, self.node.levels.active)
         self.settings.start()
 
     def connect(self) -> None:

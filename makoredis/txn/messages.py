@@ -95,7 +95,7 @@ class Prepare(Wire, tag=1):
     may_wait: bool
     """For `Way.LEND`: whether it waits for its keys."""
     patience_us: int = 0
-    """A participant waits this much longer for a silent coordinator. It is 0 from feature level 10 on."""
+    """Unused; it keeps the places of the later fields."""
     replaces: TransactionId | None = None
     """An attempt that its coordinator gives up for this one, which gets its locks ahead of those who wait for them."""
     earliest_ts: int = 0
@@ -116,7 +116,7 @@ class Prepare(Wire, tag=1):
     session: int = 0
     """Of an independent transaction that writes: under which number the deduplication table keeps its results."""
     confirms_results: bool = False
-    """Always sent as true, because 0.9.0 reads it."""
+    """Unused; it keeps the places of the later fields."""
     wants_exposed: bool = False
     """Whether the response lists the *exposed* keys: those with pending work of a shard that does not take part."""
     authority: int = 0
@@ -181,7 +181,7 @@ class Refused(Wire, tag=3):
     moved: bytes = b""
     """For `MOVED`: where to (`handover.decode_moved`)."""
     blocked: list[KeyLock] = field(default_factory=list)
-    """Unused; 0.9.0 may send it."""
+    """Unused; it keeps the places of the later fields."""
 
 
 class Commit(Wire, tag=4):

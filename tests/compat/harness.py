@@ -323,7 +323,7 @@ class InProcessSide:
             return b"+OK\r\n"
         access = Access(self.space, self.rng, self.number, time.time_ns() // 1_000_000, self.protocol)
         if self._packs:
-            self.space.config.unpacked_keys, self.space.config.compresses = 0, True
+            self.space.config.unpacked_keys = 0
             while self.space.pack_loaded():
                 continue
         try:

@@ -17,8 +17,6 @@ def add_parsers(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
     source, place = "any node of the standby's source", arguments.host_and_port
     switch.add_argument("--from", dest="source", required=True, type=place, metavar="HOST:PORT", help=source)
     switch.add_argument("--users", action="store_true", help="copy the source's users first")
-    stopped = "for a source at feature level 9: its nodes that are certainly not running; all others have to respond"
-    switch.add_argument("--stopped", type=_ids, default=[], metavar="ID,ID", help=stopped)
     bound = "how much log each node keeps until the old source follows (default: 1gb)"
     switch.add_argument("--node-log-max", type=arguments.size, default=_NODE_LOG_MAX, metavar="BYTES", help=bound)
     promote = add("promote-standby", "let a standby take writes, and show up to when it has its source's")
@@ -27,12 +25,6 @@ def add_parsers(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
     for parser in (switch, promote):
         parser.add_argument("--source-user", help=user)
         tls_options.add_options(parser, "source-")
-
-
-def _ids(text: str) -> list[int]:
-    if not all(word.isascii() and word.isdigit() for word in text.split(",")):
-        raise argparse.ArgumentTypeError(f"'{text}' is not a list of node ids, such as 2,3")
-    return [int(word) for word in text.split(",")]
 
 
 def run(address: Address, options: argparse.Namespace) -> Outcome:
@@ -46,7 +38,7 @@ def run(address: Address, options: argparse.Namespace) -> Outcome:
     if options.command == "promote-standby":
         return promotion.run(address, login, options.timeout, is_forced=options.force)
     source = replace(login, host=options.source[0], port=options.source[1])
-    wanted = Options(options.stopped, options.users, options.node_log_max, options.timeout, follow_options(options))
+    wanted = Options(options.users, options.node_log_max, options.timeout, follow_options(options))
     return Switchover(source, address, wanted).run()
 
 

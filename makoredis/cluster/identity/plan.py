@@ -238,8 +238,6 @@ def do_tables_differ(orders: Collection[Order], audits: Mapping[int, Audit], sur
     for shard in next(iter(orders)).shard_set.replicated():
         copies = _replicas_of(shard, survivors)
         if copies and shard in audits[node := forced.get(shard) or _most_complete(copies)].since_ts:
-            if shard not in audits[node].runs:  # the previous release does not report them
-                return False
             runs += audits[node].runs[shard]
     return not has_one_owner_each(runs)
 

@@ -92,7 +92,7 @@ class Hello(Wire, tag=1):
     client_tls_port: int = 0
     """The same for those who speak TLS."""
     secret: bytes = b""
-    """The nodes' shared secret, if they have one. After a `Challenge`, the caller's proof is sent in its place."""
+    """The caller's proof of the nodes' shared secret, if they have one (`proof`)."""
     format: int = 1
     """The latest format of data that the caller reads (`storage.layout`)."""
     unused_0: bool = False
@@ -126,22 +126,6 @@ class Consensus(Wire, tag=2):
 
     shard: int
     encoded: bytes
-
-
-class AwaitMetadata(Wire, tag=16):
-    """To be answered when the receiver has the metadata group's state up to here (`server.settings.level9`)."""
-
-    ts: int
-    """Of the definitions."""
-    version: int
-    """Of the settings."""
-
-
-class HasMetadata(Wire, tag=17):
-    """The answer: how far it has it."""
-
-    ts: int
-    version: int
 
 
 class RaiseFloor(Wire, tag=190):
@@ -553,8 +537,6 @@ PeerMessage = (
     | Challenge
     | Credentials
     | Consensus
-    | AwaitMetadata
-    | HasMetadata
     | RaiseFloor
     | FloorsLogged
     | FetchMetadata

@@ -21,7 +21,7 @@ NO_PROOF: Final = bytes(PROOF_BYTES)
 CALLER: Final = b"caller"
 CALLED: Final = b"called"
 PROOF_REQUIRED: Final = "the cluster's feature level requires a proof of the secret, and the caller has sent none"
-"""The refusal of a node that has missed that level. Its next call has the proof."""
+"""0.10.0 sends the secret itself if it has missed level 10. After exactly this refusal, it calls with a proof."""
 
 
 def new_nonce() -> bytes:

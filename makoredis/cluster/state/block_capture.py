@@ -194,7 +194,7 @@ class BlockCapture:
     def _cut(self, stored: int, first: int, last: int) -> blocks.Cut:
         space = self._space
         database = space.by_id[space.stored_ids.holder(stored)]
-        return blocks.cut(database, first, last, self.holds_values, keeps_pages=space.config.compresses)
+        return blocks.cut(database, first, last, self.holds_values, keeps_pages=True)
 
     def _moved(self, stored: int, first: int, last: int) -> Keys:
         partners: Iterable[Name] = self._space.moves.partners

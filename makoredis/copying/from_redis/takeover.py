@@ -146,7 +146,7 @@ class Claim:
 
     def _has_no_other_keys(self) -> bool:
         """Returns whether the target is empty, or has only keys of copies that are not whole."""
-        if not self._target.facts.get("marks_copies") or only_keys(self.kept):
+        if only_keys(self.kept):
             return False
         return any(each.hides_keys or self._is_earlier(each) for each in self._records.read()) or is_empty(self._target)
 

@@ -6,7 +6,7 @@ from makoredis.copying.loader.target import PATIENCE_SECONDS, Target
 
 
 class CopyMark:
-    """This is the mark of one load. A target below feature level 10 gets none. Methods raise Refused."""
+    """This is the mark of one load. Methods raise Refused."""
 
     def __init__(self, target: Target, kind: str, source: str) -> None:
         self._target = target
@@ -14,13 +14,11 @@ class CopyMark:
 
     def set(self, *, hides_keys: bool) -> None:
         """Records the load. If it `hides_keys`, clients get LOADING until it has ended."""
-        if self._target.facts.get("marks_copies"):
-            self._change(b"BEGIN", *self._name, b"%d" % hides_keys)
+        self._change(b"BEGIN", *self._name, b"%d" % hides_keys)
 
     def clear(self, *, ends_others: bool = False) -> None:
         """Removes the mark, and those of earlier loads if this one has replaced their keys."""
-        if "marks_copies" in self._target.facts:  # below the level too, where a former standby may have its source's
-            self._change(*([b"ABANDON"] if ends_others else [b"END", *self._name]))
+        self._change(*([b"ABANDON"] if ends_others else [b"END", *self._name]))
 
     def _change(self, *words: bytes) -> None:
         """Repeats a change until nothing is left to change, because one that overlaps with another is dropped."""
@@ -32,6 +30,6 @@ class CopyMark:
 
 
 def is_empty(target: Target) -> bool:
-    """Returns False also if the user may not count the keys, or the target keeps no marks. Raises: Refused."""
-    may_count = target.facts.get("marks_copies") and target.facts.get("may_count_keys")
+    """Returns False also if the user may not count the keys. Raises: Refused."""
+    may_count = target.facts.get("may_count_keys")
     return bool(may_count) and target.send([(0, (b"DBSIZE",))]) == [0] and not target.repeatable(database_sizes)

@@ -2,7 +2,7 @@
 
 import secrets
 import socket
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from itertools import chain
 from typing import Any, cast
@@ -33,8 +33,6 @@ class Standby:
         self.cluster = ClusterClient(seed, REPLY_SECONDS)
         self._token = b""
         """With which new connections may write."""
-        self._nodes: dict[str, int] = {}
-        """The ids of the members that have responded, by address."""
         with closing(Wire(seed, patience_seconds)):  # a wrong address or password is not retried
             self.role = decode_role(self._ask(b"GET"))
         self.cluster.find_members()
@@ -44,21 +42,19 @@ class Standby:
         self._token = b""
         self.role = decode_role(self._ask(b"GET"))
 
-    def member_roles(self, but: Collection[int]) -> Iterator[Role]:
-        """Yields the role as each member that responds has it, except for the nodes with these ids."""
+    def member_roles(self) -> Iterator[Role]:
+        """Yields the role as each member that responds has it."""
         self.cluster.find_members()
         for address in self.cluster.members:
-            if self._nodes.get(address.place) not in but:
-                with suppress(Refused):
-                    with closing(Wire(address, REPLY_SECONDS)) as wire:
-                        reply = cast(bytes, wire.ask(b"MAKO", b"STANDBY", b"GET"))
-                    if (role := decode_role(reply)).ids[:1] == self.role.ids[:1]:
-                        self._nodes[address.place] = role.node
-                        yield role
+            with suppress(Refused):
+                with closing(Wire(address, REPLY_SECONDS)) as wire:
+                    reply = cast(bytes, wire.ask(b"MAKO", b"STANDBY", b"GET"))
+                if (role := decode_role(reply)).ids[:1] == self.role.ids[:1]:
+                    yield role
 
     def has_history(self, *histories: str) -> bool:
         """Returns whether a history is this cluster's. Only the first node knows the one from when it was alone."""
-        roles = chain([self.role], self.member_roles(but=()))
+        roles = chain([self.role], self.member_roles())
         return any(each.endswith(tuple(role.ids)) for role in roles for each in histories)
 
     @property

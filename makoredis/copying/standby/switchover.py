@@ -14,13 +14,11 @@ at once, the one that has taken it last wins.
 import secrets
 import shlex
 import time
-from collections.abc import Collection
 from contextlib import ExitStack, closing, suppress
 
-from makoredis.base.levels import AUTHORITY
 from makoredis.base.record import changed, record
 from makoredis.base.uptime import monotonic
-from makoredis.client.cluster import RETRY_SECONDS, attempts
+from makoredis.client.cluster import RETRY_SECONDS
 from makoredis.client.wire import Address, Failed, Outcome, Refused
 from makoredis.copying.archive.moments import moment_text
 from makoredis.copying.feed.feed import Feed, Lost
@@ -36,8 +34,6 @@ from makoredis.server.transfer.standby import Mark, consumer_of
 CLOSE_SECONDS = 1.0
 ROUNDS_MAX = 5
 """The source is fenced once a round of catching up is that short, or after that many rounds."""
-CHECK_SECONDS = 5.0
-"""Before anything is changed, a member of the source is waited for that long."""
 _ANY_LOG_BYTES = 1 << 60
 """The standby's hold must not lapse because its `follow` had a higher bound than this command."""
 _RUN_PREFIX = b"switchover-"
@@ -45,8 +41,6 @@ _RUN_PREFIX = b"switchover-"
 
 @record
 class Options:
-    stopped: Collection[int]
-    """The source's members that the operator knows not to be running."""
     copies_users: bool
     log_bytes: int
     """The bound of the log that the promoted cluster keeps for the other one."""
@@ -123,7 +117,6 @@ class Switchover:
         self._check_roles()
         if new.role.mark is None:
             return self._finish_again()
-        self._await_members(None, min(CHECK_SECONDS, patience))
         if old.role.mark is None:
             check_no_takeover(old.cluster.members)
             promotion.rehearse_position(old)
@@ -187,30 +180,6 @@ class Switchover:
         with closing(self._open_feed()) as feed, suppress(ValueError):  # `resume` reports an invalid position
             feed.start(promotion.stored_position(self._new, self._new.mark.database))
 
-    def _await_members(self, token: bytes | None, seconds: float) -> None:
-        """Waits until each member of the source has responded, with a mark that has the token if one is given.
-
-        That is needed only at feature level 9, where a node that is cut off would go on admitting writes, and forward
-        them when it is back. One that restarts admits nothing before it has the mark.
-        """
-        old = self._old
-        if old.role.level >= AUTHORITY:
-            return
-        members, confirmed = set(old.role.members), set(self._options.stopped)
-        for _ in attempts(seconds):
-            for role in old.member_roles(but=confirmed):
-                if token is None or (role.mark is not None and role.mark.token == token):
-                    confirmed.add(role.node)
-                    members.update(role.members)
-            if members <= confirmed:
-                return
-            if token is not None:  # no member will confirm a mark that has been replaced
-                old.check_token()
-                self._new.check_token()
-        ids = ",".join(map(str, sorted(members - confirmed)))
-        remedy = f"bring it back, or make sure that it is not running and pass --stopped {ids}"
-        raise Failed(f"node {ids} of {self._source} does not respond, and might take writes: {remedy}")
-
     def _come_close(self, feed: Feed, writer: Writer) -> None:
         for _ in range(ROUNDS_MAX):
             ts, began = feed.present_ts(), monotonic()
@@ -224,7 +193,6 @@ class Switchover:
         self._state = f"{self._source} may refuse writes; run the same command again to finish, or {cancel}"
         consumer, database = consumer_of(old.role.ids[0]), old.role.databases - 1
         old.set_mark(Mark(b"", self._target, history, consumer, database, is_copying=False, is_switching=True))
-        self._await_members(old.mark.token, self._options.patience_seconds)
 
     def _hand_over(self, feed: Feed, writer: Writer, back: Feed) -> None:
         """Applies the source's last writes, and stores where it resumes. Requests in flight may still add some."""
@@ -265,8 +233,6 @@ class Switchover:
         try:
             return any(commands_up_to(feed, ts))
         except Lost:
-            if self._old.role.level < AUTHORITY:  # only then do leaders execute a write behind the mark
-                raise
             return False
 
     def _finish_again(self) -> Outcome:

@@ -126,9 +126,9 @@ class RestingKeys:
         self._count(saving, -1)
         return False
 
-    def add(self, number: int, key: bytes, value: Value, deadline_ms: int, use: int, compresses: bool) -> bool:
+    def add(self, number: int, key: bytes, value: Value, deadline_ms: int, use: int) -> bool:
         """Makes a record of a key that is in no page or queue. Returns False if it has to stay awake."""
-        record = self._record_of(key, value, deadline_ms, use, compresses)
+        record = self._record_of(key, value, deadline_ms, use, True)
         if len(record) == 0 or not self.table.add(number, key, record):
             return False
         self._count(_saving_of(record), 1)
@@ -150,9 +150,7 @@ class RestingKeys:
             if hashed < lowest:
                 continue
             lowest, key, value = hashed + 1, keys[at], values[at]
-            record = (
-                self._record_of(key, value, deadlines[at], 0, config.compresses) if may_rest(value, config) else b""
-            )
+            record = self._record_of(key, value, deadlines[at], 0, True) if may_rest(value, config) else b""
             if len(record) > 0:
                 is_taken[at] = True
                 hashes.append(hashed)

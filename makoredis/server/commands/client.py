@@ -5,7 +5,6 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, printable
-from makoredis.base.levels import AUTHORITY
 from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, int64, ranged, timeout_in_ms
 from makoredis.server.acl.control import user_name
 from makoredis.server.info.client_info import client_type
@@ -181,8 +180,6 @@ def client_pause(server: "Server", session: Session, timeout: bytes, *mode: byte
     if what not in (b"WRITE", b"ALL"):
         raise ClientError("ERR CLIENT PAUSE mode must be WRITE or ALL")
     until_ms = server.clock.steady_ms + timeout_in_ms(timeout)
-    if server.node.is_replicated:
-        server.node.levels.require(AUTHORITY, "CLIENT PAUSE in a cluster")
     server.pause.start(until_ms, writes_only=what == b"WRITE")
     return _share_pause(server, session, "CLIENT|PAUSE")
 
@@ -195,7 +192,7 @@ def client_unpause(server: "Server", session: Session) -> Reply:
 
 def _share_pause(server: "Server", session: Session, command: str) -> Reply:
     """Has the other nodes follow this node's pause of writes. The reply waits until all leaders enforce it."""
-    if not server.node.is_replicated or server.node.levels.active < AUTHORITY:
+    if not server.node.is_replicated:
         return OK
     edits = server.settings.local.edits({PAUSE: server.pause.shared_value()})
     return server.settings.replicate(session, command, edits, OK)

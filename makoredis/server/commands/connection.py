@@ -3,7 +3,6 @@
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, printable
-from makoredis.base.levels import COPY_MARKS
 from makoredis.commands.arguments import SYNTAX_ERROR, database_number, each_option, int64
 from makoredis.commands.table import TABLE
 from makoredis.server.commands.modules import built_in
@@ -63,7 +62,7 @@ def mako_restore(server: "Server", session: Session, *options: bytes) -> Reply:
     route = server.routes.find_valid([b"MAKO.LOAD", b"NX", b"", b""])
     facts[b"takes_blocks"] = route is not None and server.acl.permits(session.user, route.row, [b"MAKO.LOAD"])
     facts[b"may_count_keys"] = server.acl.permits(session.user, TABLE["DBSIZE"], [b"DBSIZE"])
-    facts[b"marks_copies"] = server.node.levels.active >= COPY_MARKS
+    facts[b"marks_copies"] = True  # the tools of 0.10.0 read it
     is_unsynced = server.node.durability is Durability.INTERVAL and not server.node.is_replicated
     process = server.node.incarnation if is_unsynced or server.node.durability is Durability.MEMORY else 0
     return Map([(name, int(value)) for name, value in (*facts.items(), (b"unlogged_process", process))])

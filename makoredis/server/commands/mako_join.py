@@ -22,7 +22,6 @@ from makoredis.base.addresses import PORT_MAX, address_text, is_loopback, read_a
 from makoredis.base.config import zone_name
 from makoredis.base.errors import Busy, ClientError, NotLeader, StorageError, printable
 from makoredis.base.ids import NODE_ID_MAX
-from makoredis.base.levels import PEER_PROOF
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.identity import recovery
 from makoredis.cluster.identity.plan import Order
@@ -64,7 +63,7 @@ def mako_join(server: "Server", session: Client, step: bytes, *words: bytes) -> 
         _check_fit(server, request)
         if step == b"OFFER":
             offer = _offer(server)
-            if offer.secret and server.node.levels.active >= PEER_PROOF and _may_be_overheard(session):
+            if offer.secret and _may_be_overheard(session):
                 raise ClientError(
                     "ERR the cluster's generated secret would cross the network in the clear; run `makoctl each CONFIG "
                     "SET masterauth SECRET`, and start every node with --masterauth SECRET from now on"

@@ -6,7 +6,6 @@ import msgspec
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.ids import DATABASES_MAX, ShardId
-from makoredis.base.levels import COPY_MARKS
 from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.net.verify_messages import Name
 from makoredis.cluster.verify.comparison import Difference
@@ -25,7 +24,7 @@ from makoredis.server.sessions.wait import Wait
 from makoredis.server.state.standby import NOT_PROMOTED, STANDBY
 from makoredis.server.state.takeovers import LOADS, LOADS_MAX, TAKEOVER, TAKEOVERS, Takeover, copies_of
 from makoredis.server.transfer.full_copy import COPIES_MAX, FullCopies, FullCopy
-from makoredis.server.transfer.standby import FENCED, UNKNOWN, Role, consumer_of, decode_mark
+from makoredis.server.transfer.standby import FENCED, Role, consumer_of, decode_mark
 from makoredis.storage.disk import Durability
 from resp.replies import OK, Map, Reply
 
@@ -141,8 +140,7 @@ def mako_standby(server: "Server", session: Session, action: bytes, *words: byte
         ids = [each for each in (node.identity.cluster_id, node.identity.directory_id) if each]
         members = sorted(map(int, node.metadata.core.status().configuration.members()))
         facts = min(server.usable_databases(), DATABASES_MAX), node.levels.active, node.settings.id, members
-        recoveries = server.standby.recoveries() if node.levels.active >= COPY_MARKS else UNKNOWN
-        return wire_encode(Role(server.standby.mark, ids, *facts, recoveries))
+        return wire_encode(Role(server.standby.mark, ids, *facts, server.standby.recoveries()))
     if form == (b"ATTACH", 1):
         server.standby.attach(session, words[0])
         return OK
@@ -190,8 +188,6 @@ def mark_load(server: "Server", session: Session, action: bytes, *words: bytes) 
     is_begin = form == (b"BEGIN", 3) and words[2] in (b"0", b"1")
     if form != (b"ABANDON", 0) and not ((is_begin or form == (b"END", 2)) and name[0] in LOADS):
         raise SYNTAX_ERROR
-    if is_begin:  # a standby has its source's records at any level, and must be able to remove them
-        server.node.levels.require(COPY_MARKS, "MAKO RESTORE BEGIN")
     present = server.settings.local.takeovers()
     records = copies_of(present)
     meant = [each for each in records if each.kind != TAKEOVER and name in ((), (each.kind, each.source))]

@@ -4,5 +4,5 @@
 `search_names` has FT.CONFIG's names of parameters.
 `persistence` applies CONFIG SET to the disk.
 `config_file` and `redis_conf` read and rewrite files; `directives` are accepted there without being parameters.
-`sentinel` checks the parameters of the Sentinel port. `newer_values` refuses what the previous release cannot read.
+`sentinel` checks the parameters of the Sentinel port.
 """

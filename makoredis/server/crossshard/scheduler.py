@@ -14,7 +14,6 @@ from collections.abc import Callable, Collection, Hashable, Mapping
 from functools import partial
 from typing import Final
 
-from makoredis.base.levels import SHARED_WATCHES
 from makoredis.base.marks import rare_branch
 from makoredis.cluster.net.batch_messages import Stop
 from makoredis.cluster.node import Node
@@ -146,8 +145,7 @@ class Scheduler:
         if len(member.session.unfenced) > 0 and member.session.awaits_fence(member.divided):
             self._behind_fences.append(member)
             return
-        is_understood = len(member.request.watches) == 0 or self.node.levels.active >= SHARED_WATCHES
-        member.may_join, member.setbacks = is_understood and member.can_share(), 0
+        member.may_join, member.setbacks = member.can_share(), 0
         self.contention.add(member)
 
     def has_work(self) -> bool:

@@ -550,7 +550,7 @@ class Leader:
         if waiters is None or waiters.participant is not participant:
             if waiters is not None:
                 waiters.close()
-            waiters = self.waiters[participant.shard] = Waiters(participant, self.leases, self.node.levels, self._wake)
+            waiters = self.waiters[participant.shard] = Waiters(participant, self.leases, self._wake)
         return waiters
 
     def _park(self, participant: Participant, batch: Batch, request: Request) -> None:

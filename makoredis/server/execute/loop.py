@@ -289,11 +289,9 @@ class Execution:
 
     def _stream(self, request: Request, long: LongRange, nanos: list[int]) -> bytes:
         """Returns a placeholder. The request stops behind it, so a client has few ranges at a time."""
-        reply = self.handlers.views.whole_reply(long)
-        if reply is None:
-            entry = self.handlers.views.add(long)
-            request.own_notes().long_ranges.append(entry)
-            reply = entry[1]
+        entry = self.handlers.views.add(long)
+        request.own_notes().long_ranges.append(entry)
+        reply = entry[1]
         self.access.may_stream = False
         started, self._clock, self._deadline = self._clock, _nanoseconds(), 0
         nanos.append(self._clock - started)

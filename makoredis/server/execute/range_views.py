@@ -7,7 +7,6 @@ which the client gets if the range is gone by then.
 from makoredis.base import console
 from makoredis.base.errors import Unreadable
 from makoredis.base.ids import NodeId
-from makoredis.base.levels import LONG_STRINGS
 from makoredis.cluster.net.batch_messages import RangePiece, RangeRequest
 from makoredis.cluster.node import Node
 from makoredis.commands.long_ranges import LongRange, LongString
@@ -25,18 +24,6 @@ class RangeViews:
         self._node = node
         self._ranges: dict[bytes, tuple[LongRange, float]] = {}
         """By placeholder, with the time at which it is dropped."""
-
-    def whole_reply(self, long: LongRange) -> bytes | None:
-        """Returns a string's reply, made at once, while some node may be unable to fetch it in pieces."""
-        if not isinstance(long, LongString) or self._node.levels.active >= LONG_STRINGS:
-            return None
-        while not long.prepare():
-            continue
-        parts, cursor = [b"$%d\r\n" % long.count], (0, b"")
-        while cursor[0] < long.count:
-            data, cursor = long.encoded_piece(cursor)
-            parts.append(data)
-        return b"".join(parts)
 
     def add(self, long: LongRange) -> tuple[int, bytes]:
         """Returns this node and a placeholder. That is random, so no value contains it."""

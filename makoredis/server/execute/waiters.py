@@ -28,8 +28,6 @@ from typing import Final
 
 from makoredis.base.errors import Unreadable
 from makoredis.base.ids import NodeId
-from makoredis.base.levels import ORDERED_TRIES
-from makoredis.cluster.identity.levels import Levels
 from makoredis.cluster.net.batch_messages import Stop, WakeWaiter
 from makoredis.commands.table import CommandRow
 from makoredis.data.tables import delete
@@ -125,9 +123,8 @@ class Waiters:
     """The queues of one leadership."""
 
     def __init__(
-        self, participant: Participant, leases: PeerLeases, levels: Levels, send: Callable[[NodeId, WakeWaiter], None]
+        self, participant: Participant, leases: PeerLeases, send: Callable[[NodeId, WakeWaiter], None]
     ) -> None:
-        self.levels = levels
         self.participant = participant
         self.leases = leases
         self.send = send
@@ -330,8 +327,6 @@ class Waiters:
                 tries.append(self._wake(waiter, name[1]))
             elif request is None and tried is not None:
                 last, kept_back = tried, kept_back + 1
-            elif last is not None and self.levels.active < ORDERED_TRIES:
-                break
             elif request is None:
                 for each in [*held, waiter]:
                     each.request, last = None, self._wake(each, name[1], last)

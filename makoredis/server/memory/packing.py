@@ -11,7 +11,6 @@ write is refused. So it hardly matters to the count which keys are awake.
 
 from collections.abc import Callable
 
-from makoredis.base.levels import DICTIONARIES
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.jobs import DEBT_MAX, SLICE_SECONDS_MAX, Job, Steps
 from makoredis.cluster.node import Node
@@ -68,7 +67,7 @@ class Packer:
         if looked != self._looked and sum([space.key_count() for space in spaces]) > self._config.unpacked_keys:
             self._begin()
         self._changed_ms = self._changed_ms if looked == self._looked else self._clock.steady_ms
-        self._looked, self._config.compresses = looked, self._node.levels.active >= DICTIONARIES
+        self._looked = looked
         self._save_dictionaries()
         if self._job is None and self._step():
             self._job = self._node.jobs.start("packing", self._steps(), lambda: self._debt)

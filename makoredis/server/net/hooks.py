@@ -5,12 +5,10 @@ from dataclasses import replace
 from functools import partial
 
 from makoredis.base import console
-from makoredis.base.levels import SENTINEL_SETTINGS, refusal_text
 from makoredis.base.tls import BadTls
 from makoredis.cluster.net.own_address import OwnAddress
 from makoredis.cluster.node import Node
 from makoredis.server.config.config import Config, format_notify, parse_notify, set_log_level
-from makoredis.server.config.newer_values import check_level
 from makoredis.server.config.parameters import PARAMETERS, BadValue, Hooks
 from makoredis.server.config.persistence import Persistence
 from makoredis.server.config.places import Places
@@ -32,13 +30,12 @@ def make_hooks(
     """Each hook may refuse a value with `BadValue`, or return it in its canonical form."""
     hooks = Persistence(node, config).hooks()
     hooks["client-output-buffer-limit"] = config.set_output_limits
-    hooks["notify-keyspace-events"] = partial(_set_notify, node)
-    hooks["maxmemory-policy"] = lambda value: check_level("maxmemory-policy", value, node.levels.active)
+    hooks["notify-keyspace-events"] = lambda value: format_notify(parse_notify(value))
     hooks["bind"] = lambda value: _listen(listeners, replace(listeners.places, hosts=value.split()))
     hooks["port"] = partial(_set_port, listeners)
     hooks["maxclients"] = _check_room if config.is_embedded else _make_room
     hooks["shows-cluster"] = partial(_check_shown, node)
-    hooks.update((name, partial(_set_sentinel, config, node, listeners, name)) for name in SENTINEL_PARAMETERS)
+    hooks.update((name, partial(_set_sentinel, config, listeners, name)) for name in SENTINEL_PARAMETERS)
     hooks["loglevel"] = set_log_level
     hooks["masterauth"] = partial(_set_secret, node, not config.table["masterauth"])
     hooks["hz"] = lambda value: str(min(max(int(value), 1), HZ_MAX))
@@ -50,22 +47,13 @@ def make_hooks(
     return Hooks(hooks, joint)
 
 
-def _set_sentinel(config: Config, node: Node, listeners: Listeners, name: str, value: str) -> None:
+def _set_sentinel(config: Config, listeners: Listeners, name: str, value: str) -> None:
     """Raises: BadValue."""
     check_sentinel_parameter(config.table, name, value)
     if name == "sentinel-port":
         _listen(listeners, replace(listeners.places, sentinel_port=int(value)))
     elif name == "sentinel-tls-port":
         _listen(listeners, replace(listeners.places, sentinel_tls_port=int(value)))
-    elif node.levels.active < SENTINEL_SETTINGS:
-        raise BadValue(refusal_text(name, SENTINEL_SETTINGS, node.levels.active).removeprefix("ERR "))
-
-
-def _set_notify(node: Node, value: str) -> str:
-    """Raises: BadValue."""
-    letters = format_notify(parse_notify(value))
-    check_level("notify-keyspace-events", letters, node.levels.active)
-    return letters
 
 
 def _check_shown(node: Node, value: str) -> None:

@@ -23,7 +23,6 @@ from collections.abc import Callable
 from functools import partial
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import ARRIVAL_TIMES
 from makoredis.base.record import changed
 from makoredis.cluster.net.batch_messages import AwaitKeys, BackdateWaiter, Blocked, ForgetWaiter, Stop, WakeWaiter
 from makoredis.server.acl.control import AccessControl
@@ -357,7 +356,7 @@ class Waiting:
         """
         node, session = self.node, waiter.session
         waited = node.now() - waiter.began
-        if waited > node.settings.tick_seconds and node.levels.active >= ARRIVAL_TIMES:
+        if waited > node.settings.tick_seconds:
             who = (self.shards.incarnation, session.id, session.request.sequence)
             self.shards.tell(NodeId(leader), BackdateWaiter(shard, *who, int(1e6 * waited)))
 

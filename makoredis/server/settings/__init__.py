@@ -3,6 +3,6 @@
 `model` is the replicated value and its edits. `local` combines it with this node's files and keeps it on disk,
 `replication` exchanges it with the metadata leader, and `admission` holds the commands that need it to be current.
 `propagation` brings these settings, and the functions and index definitions, to every node. It answers a change when
-the leaders enforce it, by their `floors`, or as in `level9`.
+the leaders enforce it, by their `floors`.
 `readers` removes the password from the log entries that tools fetch.
 """

@@ -9,15 +9,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import AUTHORITY
 from makoredis.base.record import wire_encode
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.net.feed_messages import Definitions
-from makoredis.cluster.net.messages import FetchMetadata, HasMetadata, RaiseFloor, SettingsNews
+from makoredis.cluster.net.messages import FetchMetadata, RaiseFloor, SettingsNews
 from makoredis.cluster.node import Node
 from makoredis.server.config.config import Config
 from makoredis.server.settings.floors import Floors
-from makoredis.server.settings.level9 import Confirmations
 from makoredis.server.settings.local import LocalSettings
 from makoredis.server.turn.agenda import SETTINGS, Agenda
 from resp.replies import Error
@@ -37,8 +35,6 @@ class _Change:
     settings_version: int
     needs_all: bool
     """Whether it also waits for a group whose leader is silent."""
-    has_floor: bool
-    """Whether it was made at a feature level with floors."""
     deadline: float
     then: Callable[[Error | None], None]
 
@@ -61,7 +57,6 @@ class Propagation:
         self._adopt_logged = adopt_logged
         self._authority = node.shards.authority
         self.floors = Floors(node)
-        self.level9 = Confirmations(node)
         self.waiting: list[_Change] = []
         self._ts = self._settings_version = 0
         """This node has the metadata group's state as of this timestamp, at which the settings had this version."""
@@ -86,28 +81,22 @@ class Propagation:
             needs_all: False for a change that decides no client's rights. It waits only for leaders that answer.
         """
         node = self._node
-        has_floor = node.is_replicated and node.levels.active >= AUTHORITY
         deadline = node.now() + self._config.request_timeout_seconds
-        self.waiting.append(_Change(ts, version, needs_all, has_floor, deadline, then))
+        self.waiting.append(_Change(ts, version, needs_all, deadline, then))
         self._agenda.announce(SETTINGS)
-        if not has_floor:
-            if version:
-                self.send_settings()  # a peer may not reach the leader
-            self.level9.demand(ts, version)
-        elif ts:
+        if ts and node.is_replicated:
             self.floors.demand(ts)
 
     def _demand_floors(self) -> None:
         """Gives each change of settings the first version that includes it, and asks the leaders for that floor."""
         for change in self.waiting:
-            if change.has_floor and not change.ts and self._settings_version >= change.settings_version:
+            if not change.ts and self._settings_version >= change.settings_version:
                 change.ts = self._ts
                 self.floors.demand(change.ts)
 
     def _is_enforced(self, change: _Change) -> bool:
-        if not change.has_floor:
-            is_here = self._node.definitions_ts() >= change.ts
-            return is_here and self.level9.is_everywhere(change.ts, change.settings_version)
+        if not self._node.is_replicated:
+            return self._node.definitions_ts() >= change.ts
         if self._ts < change.ts or self._settings_version < change.settings_version:
             return False
         lacking, leaders = self.floors.lacking(change.ts), self._node.shards.leaders
@@ -134,8 +123,7 @@ class Propagation:
             self._ts, self._settings_version = own_ts, version
         if self._copy[0] > self._ts and self._local.committed.version >= self._copy[1]:
             self._ts, self._settings_version = self._copy
-        if node.levels.active >= AUTHORITY:
-            self._authority.learn(self._ts)
+        self._authority.learn(self._ts)
 
     def _fetch(self, peers: list[NodeId]) -> None:
         for peer in peers:
@@ -181,11 +169,11 @@ class Propagation:
 
     def is_waiting(self) -> bool:
         is_following = self._authority.is_behind() or self.floors.is_raising()
-        return is_following or bool(self.waiting or self.level9.requests)
+        return is_following or bool(self.waiting)
 
     def tick(self) -> None:
         """Repeats the requests that may have been lost, or have gone to a node that could not answer them."""
-        changes, self._fetched_floor = [change for change in self.waiting if change.has_floor], 0
+        changes, self._fetched_floor = self.waiting if self._node.is_replicated else [], 0
         if self._authority.is_behind() or any(not change.ts for change in changes):
             self._fetch(self._peers())
         if floor := max((change.ts for change in changes), default=0):
@@ -198,8 +186,6 @@ class Propagation:
             self._catch_up()
         if self._node.metadata.is_settled():
             self._send_to_nodes_without_log()
-        if self.level9.requests:
-            self.level9.respond(HasMetadata(self._node.definitions_ts(), self._local.committed.version))
         self._demand_floors()
         has_entry = self.floors.end_turn()
         self._answer()
@@ -221,4 +207,3 @@ class Propagation:
         self._copied.pop(peer, None)
         self._sent_settings.pop(peer, None)
         self.floors.send_floor(peer)
-        self.level9.peer_connected(peer)

@@ -15,7 +15,6 @@ from math import inf
 
 from makoredis.base.errors import BadValue, ClientError
 from makoredis.base.ids import NodeId
-from makoredis.base.levels import AUTHORITY
 from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.log_owner import nothing
@@ -135,7 +134,7 @@ class SharedSettings:
         """
         local, first = self.local, self.local.last_number() + 1
         if edits:
-            if self._node.is_replicated and self._node.levels.active >= AUTHORITY and not session.is_internal:
+            if self._node.is_replicated and not session.is_internal:
                 author = local.author(session.user.name, command)
                 edits = [changed(edit, author=author) for edit in edits]
             local.list_file_users()
@@ -345,8 +344,7 @@ class SharedSettings:
     def _write(self, participant: Participant, settings: Settings) -> None:
         access = participant.in_place.access
         access.is_replica = False
-        if self._node.levels.active >= AUTHORITY:
-            settings = changed(settings, changed_us=self._node.shards.wall_us)
+        settings = changed(settings, changed_us=self._node.shards.wall_us)
         self._last_decoded = wire_encode(settings), settings
         access.apply(SetString(0, KEY, self._last_decoded[0]))
         participant.in_place.commit([(0, KEY)])

@@ -55,7 +55,7 @@ def _rows(keeper: ShardCheckpointer) -> Iterator[Row]:
     for db, database in space.used_by_number():
         first = 0
         while first <= POSITION_MAX:
-            found = blocks.cut(database, first, POSITION_MAX, keeps_pages=space.config.compresses)
+            found = blocks.cut(database, first, POSITION_MAX, keeps_pages=True)
             encoded, key_count = blocks.encode_stored(database, found, {})
             if key_count:
                 yield block_row(db, Head(first, found.last, key_count, len(found.others)), 0, encoded)

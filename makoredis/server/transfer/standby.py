@@ -27,7 +27,7 @@ LAG_MS_MAX = 30_000
 """A standby that is further behind is degraded, and shows the link to its source as down."""
 FENCED = "ERR this cluster was promoted, or another process follows its source"
 UNKNOWN = -1
-"""This stands for the number of recoveries below feature level 10."""
+"""A mark that was stored below feature level 10 has this in place of its number of recoveries."""
 _READ_BYTES = 1 << 16
 
 

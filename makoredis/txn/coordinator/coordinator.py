@@ -357,7 +357,7 @@ class Coordinator:
         """Returns what tells shards that this node still wants an attempt. Without `is_held`, a repeat is due."""
         if not is_held:
             self._note_sent(attempt)
-        if attempt.plan.is_large and self.timeouts.may_renew:
+        if attempt.plan.is_large:
             return [(shard, Renew(attempt.id)) for shard in shards]
         return [] if is_held else [(shard, self._prepare_for(attempt, shard)) for shard in shards]
 
@@ -381,7 +381,7 @@ class Coordinator:
             plan.parts[shard],
             plan.is_read_only,
             attempt.may_wait_at(shard),
-            self.timeouts.patience_us(plan),
+            0,
             attempt.replaces,
             int(attempt.has_answered(shard)),
             False,
@@ -391,7 +391,7 @@ class Coordinator:
             plan.is_independent,
             attempt.is_wide,
             plan.session,
-            True,
+            False,
             plan.wants_exposed,
             self.knowledge.authority.known if plan.authority is None else plan.authority,
         )
@@ -675,7 +675,7 @@ class Coordinator:
         attempt.awaited, attempt.effects = list(attempt.dependencies), []
 
     def _announce_long_commit(self, attempt: Attempt) -> None:
-        """All shards get all effects, which may make the commit large. Below level 10, the prepare has to say so."""
+        """All shards get all effects, which may make the commit large."""
         plan = attempt.plan
         if not plan.is_large and len(wire_encode(attempt.effects)) >= LARGE_BYTES:
             plan.is_large = True

@@ -22,8 +22,6 @@ FEW_KEYS: Final = 100
 """The responses to a transaction with more keys take longer than the usual ones, so they are never *late*."""
 LARGE_KEYS: Final = 2000
 """A transaction with more keys is large (`Plan.is_large`)."""
-LEVEL_9_PATIENCE_US: Final = 10_000_000
-"""A participant at feature level 9 takes neither a keepalive nor a `Renew`, so a large attempt asks for this time."""
 LOAN_CONFLICTS_MAX: Final = 8
 """So often a loan of several lenders starts again because one of them could not wait."""
 RETRY_AFTER_US: Final = 5_000
@@ -37,8 +35,6 @@ class Timeouts:
         self.give_up_after_us = give_up_after_us
         self.prepare_timeout_us = PREPARE_TIMEOUT_US
         self.resend_after_us = RESEND_AFTER_US
-        self.may_renew = True
-        """Whether the active feature level has `Renew`."""
 
     def set_limits(self, plan: Plan, since_us: int, *, is_large: bool) -> None:
         """Gives a new transaction its deadline, and finds out whether it is large."""
@@ -53,10 +49,6 @@ class Timeouts:
     def phase_us(self, plan: Plan, *, is_queued: bool) -> int:
         """How long a shard may be silent before the decision. A large attempt may wait for values from the disk."""
         return self.prepare_timeout_us * (QUEUED_PATIENCE if is_queued or plan.is_large else 1)
-
-    def patience_us(self, plan: Plan) -> int:
-        """Returns `Prepare.patience_us`."""
-        return LEVEL_9_PATIENCE_US if plan.is_large and not self.may_renew else 0
 
     def note_sent(self, attempt: Attempt, now_us: int) -> None:
         """Schedules the repeat of what an attempt has just sent."""

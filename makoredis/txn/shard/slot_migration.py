@@ -63,7 +63,7 @@ class Leave(Wire, tag=1):
     target: int
     staged: Stamps = field(default_factory=list)
     is_packed: bool = False
-    """Always sent as true, because 0.9.0 reads it."""
+    """Unused; it keeps the places of the later fields."""
 
 
 class Arrive(Wire, tag=2):
@@ -99,7 +99,7 @@ class Describe(Wire, tag=5):
 
     shard: int
     has_notes: bool = False
-    """Always sent as true, because 0.9.0 reads it."""
+    """Unused; it keeps the places of the later fields."""
 
 
 class Described(Wire):
@@ -133,7 +133,7 @@ def batch(source: int, target: int, first: int, last: int, copies: Iterable[Copy
     locks = [table_lock(), KeyLock(0, None, True, first, last)]
     staged = [(copy.name, copy.stamp) for copy in copies]
     return {
-        source: Part(HANDOVER + wire_encode(Leave(source, first, last, target, staged, True)), locks),
+        source: Part(HANDOVER + wire_encode(Leave(source, first, last, target, staged)), locks),
         target: Part(HANDOVER + wire_encode(Arrive(staged)), locks + _staged_locks(name for name, _ in staged)),
     }
 
@@ -173,7 +173,7 @@ def aim(shards: Iterable[int], goal: Goal | None) -> dict[int, Part]:
 def describe(shards: Iterable[int]) -> dict[int, Part]:
     """What all shards have to do to say at one moment whose slots are whose."""
     lock = KeyLock(SLOT_TABLE_DB, SLOT_TABLE_KEY, False)
-    return {shard: Part(HANDOVER + wire_encode(Describe(shard, True)), [lock]) for shard in shards}
+    return {shard: Part(HANDOVER + wire_encode(Describe(shard)), [lock]) for shard in shards}
 
 
 def perform(access: Access, encoded: bytes) -> bytes:

@@ -346,9 +346,9 @@ class ShardState:
     def send(self, coordinator: int, response: CoordinatorMessage) -> None:
         self.output.to_nodes.append((coordinator, response))
 
-    def deadline_us(self, prepare: Prepare) -> int:
+    def deadline_us(self) -> int:
         """When a coordinator that is heard now counts as silent."""
-        return self.now_us + self.resolve_after_us + prepare.patience_us
+        return self.now_us + self.resolve_after_us
 
     def has_committed(self, id: TransactionId) -> bool:
         return id in self.outcomes or id in self.replica.committed

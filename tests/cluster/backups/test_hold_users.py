@@ -97,6 +97,6 @@ def test_an_earlier_library_takes_a_snapshot_or_is_told_to_upgrade(tmp_path, tmp
         assert "b'value'" in run_python(old, "-c", SNAPSHOT, url)
         wait_for(lambda: ctl("-p", node.port, "status")["health"]["verdict"] == "healthy", "both nodes are up")
         ctl("-p", node.port, "finalize")
-        assert "levels up to 9, and the cluster is at" in run_python(old, "-c", SNAPSHOT, url)
+        assert "levels up to 10, and the cluster is at" in run_python(old, "-c", SNAPSHOT, url)
         with makoredis.connect(url) as database, database.changes(snapshot=True) as changes:
             assert next(changes).commands == [("SET", b"key", b"value")]

@@ -127,10 +127,4 @@ def test_a_cluster_of_the_last_release_gets_a_secret_and_is_upgraded_while_it_se
             node.start()
             wait_for(lambda: is_connected(cluster), "the upgraded node is connected")
         ctl("-p", cluster[1].port, "finalize")
-        wait_for(lambda: all("level 10 is active" in node.output() for node in cluster.nodes), "all have the level")
-        assert SECRET.encode() in overheard
-        overheard.clear()
-        assert cluster[1].stop() == 0
-        cluster[1].start()
-        wait_for(lambda: is_connected(cluster), "the restarted node is connected")
         assert cluster.wait_equal() == {b"counter": b"3"} and SECRET.encode() not in overheard

@@ -14,7 +14,7 @@ from makoredis.cluster.identity.driver import QUIET_SECONDS
 from makoredis.consensus.types import Configuration
 from makoredis.version import VERSION
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, Commands, wait_for
-from tests.cluster.release import LAST_RELEASE, NINTH_RELEASE, UpgradableCluster, run_python
+from tests.cluster.release import LAST_RELEASE, TENTH_RELEASE, UpgradableCluster, run_python
 from tests.cluster.upgrades.test_release import sources_of
 from tools.ports import free_ports
 
@@ -49,10 +49,10 @@ def start_new(*words):
     return subprocess.run(command, cwd=ROOT, input="", capture_output=True, text=True, timeout=WAIT_SECONDS)
 
 
-@pytest.fixture(params=[NINTH_RELEASE, LAST_RELEASE], ids=["0.8.0", "0.9.0-unfinalized"])
+@pytest.fixture(params=[TENTH_RELEASE, LAST_RELEASE], ids=["0.9.0", "0.10.0-unfinalized"])
 def old_cluster(request, tmp_path, tmp_path_factory):
-    """It is at level 8, and has the key `before`."""
-    first, release = sources_of(NINTH_RELEASE, tmp_path_factory), sources_of(request.param, tmp_path_factory)
+    """It is at level 9, and has the key `before`."""
+    first, release = sources_of(TENTH_RELEASE, tmp_path_factory), sources_of(request.param, tmp_path_factory)
     with UpgradableCluster(tmp_path, shards=2, disk_ballast_bytes=0).use(first).start() as cluster:
         write(cluster[1], "before")
         if release != first:
@@ -70,7 +70,7 @@ def test_new_nodes_leave_an_old_cluster_alone_until_all_are_new(old_cluster, tmp
     empty = cluster.add_node()
     wait_for(lambda: cluster[1].client().execute_command("MAKO", "ADD", 4, f"{empty.host}:{empty.peer_port}"), "added")
     joined = start_new("--dir", tmp_path / "joined", "--port", *free_ports(1), "--join", f"127.0.0.1:{cluster[1].port}")
-    assert joined.returncode == 1 and "is at feature level 8" in joined.stderr, joined.stderr
+    assert joined.returncode == 1 and "is at feature level 9" in joined.stderr, joined.stderr
     assert not (tmp_path / "joined" / "member.json").exists()
     for node in (cluster[3], empty):
         wait_for_line(node, ADVICE)

@@ -270,8 +270,7 @@ def test_backups_restore_whole_into_any_number_of_shards(released: Released, tmp
 def test_options_and_the_resp_package_remain(release: Path) -> None:
     released, present = (set(run_python(tree, "-c", STATIC_INTERFACES).splitlines()) for tree in (release, ROOT))
     assert {"main --repair", "main follow --port", "makoctl restore --replace", "resp.replies Error"} <= released
-    # The manual never offered these.
-    removed = ("resp.columns ", "resp.encode encode_all", "resp.encode encode_runs", "resp.parser holds_long_values")
+    removed = ("makoctl switchover --stopped",)  # it was only for a source at feature level 9
     assert not sorted(name for name in released - present if not name.startswith(removed))
 
 

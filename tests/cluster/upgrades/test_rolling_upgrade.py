@@ -176,8 +176,6 @@ def test_a_cluster_is_upgraded_under_load_with_a_way_back(
             operator.restart(2, None)
             assert [node["version"] for node in operator.status()["nodes"]] == [VERSION, VERSION, PREVIOUS_VERSION]
             assert f"node 3 runs {PREVIOUS_VERSION}" in operator.makoctl("finalize", status=1)
-            with pytest.raises(redis.ResponseError, match="needs feature level"):
-                cluster[1].client().config_set("maxmemory-policy", "volatile-lrm")
             write_round(cluster[1], 1)  # every type of value, through both programs
             write_round(cluster[3], 2)
             check_changes(cluster[1], cluster[3], 1)
@@ -198,8 +196,6 @@ def test_a_cluster_is_upgraded_under_load_with_a_way_back(
             assert f"feature level {LEVEL_MAX} is active" in operator.makoctl("finalize")
             check_finalized(operator)
             check_changes(cluster[1], cluster[3], 3)
-            assert cluster[2].client().client_pause(50, all=False)
-            assert cluster[1].client().config_set("maxmemory-policy", "volatile-lrm")
 
             with work.without(cluster[3], "a restart"):
                 assert cluster[3].stop() == 0

@@ -1,4 +1,4 @@
-"""The mark of an unfinished copy hides the keys from every client, and can be removed at every feature level."""
+"""The mark of an unfinished copy hides the keys from every client, and can be removed."""
 
 from types import SimpleNamespace
 
@@ -14,13 +14,12 @@ from tests.sim.cluster.world import World
 
 
 @pytest.mark.parametrize("by_tool", [False, True])
-def test_a_mark_that_a_standby_has_copied_can_be_removed_at_level_9(by_tool):
-    world = World(level_max=9)
+def test_a_mark_that_a_standby_has_copied_can_be_removed(by_tool):
+    world = World()
     records = wire_encode([Takeover(b"", "monday.backup", "", b"", None, kind="restore", hides_keys=True)])
     world.send(1).say([b"MAKO", b"STANDBY", b"SETTAKEOVERS", b"", records])
     world.run(500)
     assert "LOADING the restore of monday.backup" in str(world.ask(2, "GET key"))
-    assert "finalize" in str(world.ask(2, "MAKO RESTORE BEGIN import other.rdb 1"))
     if by_tool:
         facts = world.ask(2, "MAKO RESTORE")
         target = SimpleNamespace(facts=dict(zip(facts[::2], facts[1::2])))

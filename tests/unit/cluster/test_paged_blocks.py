@@ -24,7 +24,7 @@ from tests.unit.data.test_resting import check_pages, content, filled, random_co
 
 
 def packing_space(database_count=16, **settings):
-    return Keyspace(database_count, DataConfig(**{"unpacked_keys": 0, "compresses": True} | settings))
+    return Keyspace(database_count, DataConfig(**{"unpacked_keys": 0} | settings))
 
 
 @pytest.fixture(autouse=True)
@@ -188,14 +188,6 @@ def test_stored_pages_have_neither_uses_nor_forms():
     loaded = packing_space()
     assert loaded_from(encoded_blocks(database), loaded) == 0 and loaded.by_id[0].uses.last_ms(b"key") == 0
     assert [run(each, "OBJECT", "ENCODING", "key") for each in (space, loaded)] == [b"hashtable", b"listpack"]
-
-
-def test_below_level_10_a_checkpoint_has_only_columns():
-    world = World()
-    world.local.space.config.compresses = False
-    settled(world, *sessions())
-    assert {len(columns_of(row[6])) for row in stored(world) if row[5] == BLOCK} == {4}
-    assert not world.saved().packed
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from makoredis.base.levels import PEER_PROOF
+from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import wire_encode
 from makoredis.cluster.net.clocks import PeerClocks
 from makoredis.cluster.net.messages import (
@@ -30,10 +30,10 @@ SECRET, NONCE = b"the nodes' secret", b"\xc0" * NONCE_BYTES
 class End(Peers):
     """One node's transport, with a poller that runs on demand."""
 
-    def __init__(self, node, secret=SECRET, level=PEER_PROOF, **options):
+    def __init__(self, node, secret=SECRET, level=LEVEL_MAX, **options):
         super().__init__()
         self.poll, self.level, self.refusals, self.now = select.poll(), level, [], 5.0
-        hello = Hello(PROTOCOL_VERSION, "test", node, 7, 0, secret=secret, level_max=PEER_PROOF)
+        hello = Hello(PROTOCOL_VERSION, "test", node, 7, 0, secret=secret, level_max=LEVEL_MAX)
         options.setdefault("admits", bool)
         self.transport = Transport(hello, self, self, self, lambda: self.now, PeerClocks(250, lambda: 0), **options)
         self.transport.callers.listen("127.0.0.1", 0)
@@ -105,36 +105,11 @@ def test_only_the_dialled_node_with_the_same_secret_is_a_peer(new, node, secret)
     assert is_right or (caller.said and called.said), "both logs say why"
 
 
-@pytest.mark.parametrize(
-    ("level", "peer_level_max", "is_clear"),
-    [(1, None, False), (1, 10, False), (1, 9, True), (9, None, True), (10, None, False), (10, 9, False)],
-)
-def test_the_secret_is_sent_only_where_the_previous_release_may_run(stack, new, level, peer_level_max, is_clear):
-    caller = new(1, level=level)
-    if peer_level_max:
-        caller.screen = lambda hello: Refusal("")  # an empty node takes no call before its own is taken
-        hello = Hello(PROTOCOL_VERSION, "test", 2, 7, 0, secret=SECRET, level_max=peer_level_max)
-        send(stack.enter_context(socket.create_connection(caller.address)), caller, hello)
-    assert type(first_message(dialled(stack, caller))) is (Hello if is_clear else Challenge)
-
-
-def test_a_stranger_that_poses_as_the_previous_release_is_not_sent_the_secret(stack, new):
-    caller = new(1, level=1)
-    hello = Hello(PROTOCOL_VERSION, "test", 2, 7, 0, secret=b"guessed", level_max=PEER_PROOF - 1)
-    send(stack.enter_context(socket.create_connection(caller.address)), caller, hello)
-    assert type(first_message(dialled(stack, caller))) is Challenge
-
-
-def test_a_node_that_has_missed_the_new_level_is_taken_only_with_a_proof(new):
-    caller, called = new(1, level=PEER_PROOF - 1), new(2)
-    caller.transport.set_peers({2: called.address})
-    settle(caller, called)
-    assert not called.transport.callers.has(1)
-    for _ in range(2):
-        caller.now += DIAL_SECONDS
-        caller.transport.tick()
-        settle(caller, called)
-    assert called.transport.callers.has(1) and caller.transport.is_up(2)
+def test_a_caller_that_sends_the_secret_itself_is_refused(stack, new):
+    called = new(2)
+    sock = stack.enter_context(socket.create_connection(called.address))
+    send(sock, called, Hello(PROTOCOL_VERSION, "test", 1, 7, 0, secret=SECRET, called=2))
+    assert b"requires a proof" in sock.recv(1000) and not called.transport.callers.has(1)
 
 
 @pytest.mark.parametrize("answer", ["right", "none", "echo", "relayed"])

@@ -24,7 +24,7 @@ from tests.allocator import allocated_bytes
 from tests.recount import check_counts
 
 COMMANDS = load()
-CONFIG = DataConfig(compresses=True)
+CONFIG = DataConfig()
 NOW_MS = 1_800_000_000_000
 
 

@@ -5,7 +5,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from makoredis.base.levels import LEVEL_MAX
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
 from makoredis.data.effects import Delete, SetString
@@ -22,8 +21,8 @@ KEYS = [b"key:%d" % number for number in range(1000)]
 def node_with(keys):
     """Returns a keyspace whose keys have no known use, as after a start or on a follower, and its packer and clock."""
     space, clock = Keyspace(config=DataConfig(unpacked_keys=0)), SimpleNamespace(now_ms=NOW_MS, steady_ms=0)
-    jobs, levels = SimpleNamespace(start=lambda name, steps, debt: list(steps)), SimpleNamespace(active=LEVEL_MAX)
-    node = SimpleNamespace(spaces=lambda: [space], jobs=jobs, levels=levels)
+    jobs = SimpleNamespace(start=lambda name, steps, debt: list(steps))
+    node = SimpleNamespace(spaces=lambda: [space], jobs=jobs)
     for key in keys:
         SetString(0, key, b"value").apply(space)
     return space, Packer(node, space.config, clock, lambda: 0), clock

@@ -7,7 +7,7 @@ import pytest
 from makoredis.data.effects import SetString
 from makoredis.txn.coordinator.attempt import Verdict
 from makoredis.txn.coordinator.coordinator import Coordinator
-from makoredis.txn.coordinator.timeouts import LEVEL_9_PATIENCE_US, RETRY_AFTER_US
+from makoredis.txn.coordinator.timeouts import RETRY_AFTER_US
 from makoredis.txn.entries import ClosedEpochs
 from makoredis.txn.messages import (
     Abort,
@@ -85,9 +85,8 @@ def test_a_leader_that_responds_to_others_is_waited_for(is_tentative) -> None:
     assert (1, Abort) in sent(coordinator)
 
 
-def begun_large(*, may_renew: bool = True) -> Coordinator:
+def begun_large() -> Coordinator:
     coordinator = Coordinator(1, 7, in_first_epoch([1, 2]), give_up_after_us=30_000_000)
-    coordinator.timeouts.may_renew = may_renew
     coordinator.tick(1_000_000)
     locks = [KeyLock(0, b"%d" % number, True) for number in range(10_000)]
     coordinator.begin("ticket", {1: Part(b"x", locks), 2: Part(b"y", locks)}, is_read_only=False)
@@ -101,7 +100,7 @@ def next_tick(coordinator: Coordinator) -> list[tuple[int, type]]:
 
 def test_a_large_prepare_is_repeated_only_when_its_shard_shows_no_progress() -> None:
     coordinator = begun_large()
-    assert [message.patience_us for _, message in coordinator.take_output()[0]] == [0, 0]
+    assert sent(coordinator) == [(1, Prepare), (2, Prepare)]
     prepared(coordinator, 2)
     for _ in range(200):
         coordinator.wait_for([1])
@@ -112,27 +111,16 @@ def test_a_large_prepare_is_repeated_only_when_its_shard_shows_no_progress() -> 
     assert next_tick(coordinator) == [(1, Prepare), (2, Renew)]
 
 
-def test_below_level_10_a_large_attempt_asks_for_patience_and_sends_no_renewal() -> None:
-    coordinator = begun_large(may_renew=False)
-    assert [message.patience_us for _, message in coordinator.take_output()[0]] == [LEVEL_9_PATIENCE_US] * 2
-    prepared(coordinator, 2)
-    assert [each for _ in range(QUIET_TICKS + 1) for each in next_tick(coordinator)] == [(1, Prepare), (2, Prepare)]
-
-
-@pytest.mark.parametrize("may_renew", [False, True])
-def test_a_long_commit_of_short_votes_is_not_repeated_at_once(may_renew: bool) -> None:
+def test_a_long_commit_of_short_votes_is_not_repeated_at_once() -> None:
     """The values may have been borrowed, or be the client's."""
     coordinator, effect = Coordinator(1, 7, in_first_epoch([1, 2])), SetString(0, b"key", bytes(3 << 20))
-    coordinator.timeouts.may_renew = may_renew
     coordinator.begin("ticket", PARTS, is_read_only=False, combine=lambda results: {1: [effect]})
     sent(coordinator)
     prepared(coordinator, 1)
     prepared(coordinator, 2)
-    messages, _ = coordinator.take_output()
-    patience = [each.patience_us for _, each in messages if isinstance(each, Prepare)]
-    assert patience == ([] if may_renew else [LEVEL_9_PATIENCE_US] * 2)
+    assert Prepare not in dict(sent(coordinator)).values()
     for _ in range(QUIET_TICKS):
-        assert next_tick(coordinator) == [(1, Renew), (2, Renew)] * may_renew
+        assert next_tick(coordinator) == [(1, Renew), (2, Renew)]
     assert next_tick(coordinator) == [(1, Commit), (2, Commit)]
 
 

@@ -87,18 +87,6 @@ def test_nobody_is_asked_while_the_coordinator_says_that_it_is_alive() -> None:
     assert participant.take_output().to_shards == [(1, Query(ID, 0, 3, 90))]
 
 
-def test_who_is_told_to_be_patient_waits_longer_for_the_coordinator() -> None:
-    """A coordinator asks for that below feature level 10."""
-    participant = fresh()
-    patience_us = 2 * participant.resolve_after_us
-    participant.step(Prepare(ID, 0, [(0, 2), (1, 3)], 90, PART, False, False, patience_us, way=Way.TRY))
-    participant.take_output()
-    participant.tick(participant.now_us + patience_us)
-    assert not participant.take_output().to_shards
-    participant.tick(participant.now_us + participant.resolve_after_us)
-    assert participant.take_output().to_shards == [(1, Query(ID, 0, 3, 90))]
-
-
 def test_a_long_vote_is_not_repeated_while_it_is_on_its_way() -> None:
     """Else a coordinator that asks every 50 ms would be sent more than any network takes."""
     participant = fresh()

@@ -24,15 +24,15 @@ def fate_after(*answers: tuple[int, Fate]) -> Fate | None:
 @pytest.mark.parametrize("is_repeated", [False, True])
 def test_a_queued_prepare_uses_up_its_patience_unless_it_is_repeated(is_repeated: bool) -> None:
     """Otherwise each abandoned attempt in a queue would block the keys for all of its patience, one after the other."""
-    participant, patience_us = fresh(), 10_000_000
-    first = changed(prepare(), epochs=[(0, 2)], may_wait=True, patience_us=patience_us)
+    participant = fresh()
+    first = changed(prepare(), epochs=[(0, 2)], may_wait=True)
     second = changed(first, id=(1, 8))
     participant.step(first)
     participant.step(second)
-    participant.tick(participant.now_us + patience_us)
+    participant.tick(participant.now_us + participant.resolve_after_us // 2)
     if is_repeated:
         participant.step(second)
-    participant.tick(participant.now_us + participant.resolve_after_us)
+    participant.tick(participant.now_us + participant.resolve_after_us // 2 + 1)
     assert [*participant.prepared] == [second.id] * is_repeated
 
 

@@ -11,7 +11,6 @@ from enum import Enum, auto
 from math import inf
 from typing import NamedTuple
 
-from makoredis.base.levels import STOP_REPORTS
 from makoredis.cluster.net.messages import StopState
 from makoredis.server.net.reactor import Reactor
 from makoredis.server.net.stop.departure import Departure
@@ -102,7 +101,7 @@ class Stop:
         self._report(StopState.FINISHING if self.has_begun else StopState.NONE)
 
     def _report(self, state: StopState) -> None:
-        self._node.connectivity.stop = state if self._node.levels.active >= STOP_REPORTS else StopState.NONE
+        self._node.connectivity.stop = state
 
     def _advance(self) -> bool:
         """Takes the steps that are due. Returns whether the node has stopped, or serves again."""

@@ -38,7 +38,7 @@ class Inquiry:
     def inquire(self, transaction: Undecided) -> None:
         """Its coordinator has been silent for too long."""
         state, prepare = self.state, transaction.prepare
-        transaction.deadline_us = state.deadline_us(prepare)
+        transaction.deadline_us = state.deadline_us()
         if not transaction.is_bound():
             if transaction.stage is not Stage.DECIDED or transaction.is_waiting:
                 state.abort(prepare.id, prepare.started_ts)

@@ -61,7 +61,7 @@ class TwoPhaseCommit:
         """Asks about what has been silent for too long, not counting a pause of this node since the last tick."""
         prepared = self.state.prepared
         for item in prepared.values() if pause_us else ():
-            item.deadline_us = min(item.deadline_us + pause_us, self.state.deadline_us(item.prepare))
+            item.deadline_us = min(item.deadline_us + pause_us, self.state.deadline_us())
         for transaction in [item for item in prepared.values() if item.deadline_us <= now_us]:
             if transaction.prepare.id in prepared:
                 self.inquiry.inquire(transaction)
@@ -80,7 +80,7 @@ class TwoPhaseCommit:
             return
         for item in state.prepared.values():
             if item.prepare.coordinator == node:
-                item.deadline_us = state.deadline_us(item.prepare)
+                item.deadline_us = state.deadline_us()
         for id in [id for id, kept in state.results.items() if kept.node == node]:
             self.results.renew(id)
 
@@ -127,7 +127,7 @@ class TwoPhaseCommit:
             rare_branch("authority: a prepare is outdated")
             state.refuse(message, Refusal.OUTDATED)
         elif message.way != Way.READ or not self.voting.read(message):
-            transaction = state.prepared[id] = Undecided(message, state.deadline_us(message))
+            transaction = state.prepared[id] = Undecided(message, state.deadline_us())
             if message.way == Way.LEND:
                 self.lending.lend(transaction)
             elif message.way != Way.TRY or not self.voting.try_to_vote(transaction):
@@ -167,7 +167,7 @@ class TwoPhaseCommit:
 
     def _renew(self, transaction: Undecided, message: Prepare) -> None:
         """The coordinator is alive. It may lack the response, or have given up a try."""
-        transaction.deadline_us = self.state.deadline_us(message)
+        transaction.deadline_us = self.state.deadline_us()
         if transaction.is_tried and message.way == Way.QUEUE:
             transaction.prepare = message
             self.ordering.retract(transaction)
@@ -189,7 +189,7 @@ class TwoPhaseCommit:
             self.voting.vote(transaction)
 
     def _hear(self, transaction: Undecided, message: Lock | Renew) -> None:
-        transaction.deadline_us = self.state.deadline_us(transaction.prepare)
+        transaction.deadline_us = self.state.deadline_us()
 
     def _fix(self, transaction: Undecided, message: Lock) -> None:
         self._hear(transaction, message)

@@ -9,7 +9,6 @@ from makoredis.server.execute.leader import Leader
 from makoredis.server.execute.waiters import Waiters
 from makoredis.server.net import reactor
 from tests.sim.cluster.spread import SpreadWorld
-from tests.sim.cluster.upgrades import OLD
 from tests.sim.cluster.world import MS, World, replies
 
 WAITERS = 400
@@ -202,11 +201,6 @@ def test_blocked_clients_keep_their_order_through_a_fault(fault, command):
 def test_a_leader_that_ignores_arrival_times_is_noticed(monkeypatch):
     monkeypatch.setattr(Waiters, "backdate", lambda self, origin, sequence, waited_us: None)
     assert jobs_after(SpreadWorld(), FAULTS["failover"], "BLPOP b c 0") != [*range(6)]
-
-
-def test_the_previous_level_has_no_arrival_times(monkeypatch):
-    monkeypatch.delattr(Waiters, "backdate")
-    assert sorted(jobs_after(SpreadWorld(level_max=OLD), FAULTS["failover"], "BLPOP b c 0")) == [*range(6)]
 
 
 def test_a_pipeline_with_watches_waits_for_one_timeout():

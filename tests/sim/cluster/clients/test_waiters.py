@@ -6,7 +6,6 @@ from typing import Any
 import pytest
 
 from makoredis.base import console
-from makoredis.base.levels import LEVEL_MIN
 from makoredis.data.markers import Marked
 from makoredis.server.request.waiting import Waiting
 from makoredis.txn.messages import KeyLock
@@ -72,11 +71,11 @@ def test_workers_of_all_nodes_are_served_in_turn_by_a_few_transactions(world, na
     assert push_to_workers(world, WORKERS[name], 60) <= 5
 
 
-@pytest.mark.parametrize("mode", ["CLIENT TRACKING ON", "CLIENT NO-TOUCH ON", "READONLY", "old level"])
+@pytest.mark.parametrize("mode", ["CLIENT TRACKING ON", "CLIENT NO-TOUCH ON", "READONLY"])
 @pytest.mark.parametrize("name", ["the same keys", "own destinations"])
 def test_workers_without_a_home_are_served_in_turn(name, mode):
-    world = SpreadWorld(level_max=LEVEL_MIN) if mode == "old level" else SpreadWorld()
-    push_to_workers(world, WORKERS[name], 12, lambda number: mode if number % 4 and mode != "old level" else "PING")
+    world = SpreadWorld()
+    push_to_workers(world, WORKERS[name], 12, lambda number: mode if number % 4 else "PING")
 
 
 def test_jobs_of_successive_pushes_are_served_in_turn(world):

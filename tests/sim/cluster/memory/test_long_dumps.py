@@ -11,10 +11,9 @@ from makoredis.server.execute.range_views import RangeViews
 from tests.sim.cluster.world import World
 
 
-@pytest.mark.parametrize("level", [9, 10])
 @pytest.mark.parametrize("leads", [True, False])
-def test_the_payload_is_of_the_moment_of_the_command(monkeypatch, level, leads):
-    world, rng, value = World(level_max=level), Random(1), VectorSet(VectorForm(64))
+def test_the_payload_is_of_the_moment_of_the_command(monkeypatch, leads):
+    world, rng, value = World(), Random(1), VectorSet(VectorForm(64))
     for number in range(2100):
         value.put(b"%d" % number, Vector(rng.randbytes(64), 1.0, 1.0))
     node, other = world.member(leads=leads), world.leader()
@@ -34,5 +33,5 @@ def test_the_payload_is_of_the_moment_of_the_command(monkeypatch, level, leads):
     world.until(lambda: client.replies.endswith(b"+PONG\r\n"))
     payload = dump(with_links(value), DataConfig())
     assert client.replies == b"$%d\r\n%b\r\n+PONG\r\n" % (len(payload), payload)
-    assert len(steps) > 100 if level == 10 else not steps
+    assert len(steps) > 100
     world.until(lambda: not any(each.server.handlers.views._ranges for each in world.up()), 1000)

@@ -475,12 +475,6 @@ def test_a_guest_that_waits_for_its_loan_does_not_run_during_a_pause(monkeypatch
     assert replies(writer) == [1] and world.ask(THIRD, "MGET b c") == ["1", "1"]
 
 
-def test_a_pause_is_refused_at_level_9():
-    world = World(level_max=9)
-    assert "makoctl finalize" in str(world.ask(1, "CLIENT PAUSE 1000 WRITE"))
-    assert world.ask(1, "CLIENT UNPAUSE", "INCR a") == 1
-
-
 # -- faults
 
 

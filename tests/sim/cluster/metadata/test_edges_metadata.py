@@ -2,7 +2,6 @@
 
 import pytest
 
-from makoredis.server.settings.level9 import PATIENCE_SECONDS
 from tests.sim.cluster.world import World, replies
 
 LIBRARY = "#!lua name=lib\nredis.register_function('f', function() return %d end)"
@@ -46,15 +45,3 @@ def test_a_restarted_witness_calls_the_library_that_it_missed():
             acknowledged_ms(world, 1, load(missed))
         world.node(3).start()
         assert world.ask(3, "FCALL f 0") == (missed or 1)
-
-
-def test_at_level_9_a_node_that_hangs_is_waited_for_once_whatever_changes():
-    world = World(level_max=9)
-    leader, hanging = world.leader(0), world.follower(0)
-    hanging.pause()
-    assert acknowledged_ms(world, leader.id, "ACL SETUSER one on") >= 1000 * PATIENCE_SECONDS
-    assert acknowledged_ms(world, leader.id, load(1)) < 200
-    hanging.resume()
-    world.run(3000)
-    acknowledged_ms(world, leader.id, load(2))
-    assert state(hanging) == state(leader)

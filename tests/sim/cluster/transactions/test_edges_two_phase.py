@@ -2,7 +2,6 @@
 
 import pytest
 
-from makoredis.base.record import changed
 from makoredis.txn.messages import Abort, Commit
 from makoredis.txn.shard.commit.inquiry import Inquiry
 from makoredis.txn.shard.commit.voting import Voting
@@ -62,17 +61,6 @@ def test_a_missed_commit_is_void_when_its_effects_are_lost(is_synchronous):
     world.node(1).crash()
     assert balances(world) == [100, 100] and world.node(2).group(2).term > term
     world.node(1).start()
-    assert balances(world) == [100, 100]
-
-
-def test_a_patient_transaction_whose_effects_are_lost_waits_out_its_patience_once():
-    world = SpreadWorld()
-    miss_a_commit(world)
-    (prepared,) = world.participant(2).prepared.values()
-    prepared.prepare = changed(prepared.prepare, patience_us=10_000_000)
-    world.node(1).crash()
-    world.run(20_000)
-    assert world.leader(2).group(2).term > dict(prepared.prepare.epochs)[2]
     assert balances(world) == [100, 100]
 
 

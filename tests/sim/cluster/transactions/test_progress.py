@@ -2,7 +2,6 @@
 
 import pytest
 
-from makoredis.cluster.net import watcher
 from makoredis.cluster.node import Node
 from makoredis.server.crossshard import fetching
 from makoredis.server.crossshard.workspace import Scratch
@@ -11,7 +10,6 @@ from makoredis.txn.messages import Renew
 from makoredis.txn.shard.commit.long_responses import LongResponses
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.transactions.test_edges_two_phase import lose
-from tests.sim.cluster.upgrades import OLD
 from tests.sim.cluster.world import MS, replies
 
 MANY_PAIRS = [word for number in range(6000) for word in (f"k{number}", "1")]
@@ -73,14 +71,6 @@ def test_void_runs_use_up_a_requests_timeout(monkeypatch):
     reply, run_count = long_command(world, monkeypatch, 3000, has_keepalives=False)
     assert str(reply).startswith("CLUSTERDOWN") and run_count == 2
     assert world.ask(3, "EXISTS b") == 0
-
-
-def test_a_long_command_ends_at_the_previous_level(monkeypatch):
-    """Participants ignore keepalives, as those of the previous release do."""
-    monkeypatch.setattr(Node, "note_progress", lambda self, node, renews: None)
-    world = SpreadWorld(level_max=OLD)
-    reply, run_count = long_command(world, monkeypatch, 2000)
-    assert reply == 1 and run_count <= 3  # the return of a leadership costs one more
 
 
 @pytest.mark.parametrize("fault, work_ms", [("crash", 0), ("pause", 1000)])
@@ -169,8 +159,3 @@ def bystander_wait_ms(world, monkeypatch, in_flight, command, run=Execution.run)
 @pytest.mark.parametrize("in_flight", ["MSET a 2 c 2", "MSET b 2 c 2", "RENAME a c", "RENAME b c"])
 def test_a_long_command_on_one_shard_does_not_hold_up_transactions_on_others(monkeypatch, in_flight, command):
     assert bystander_wait_ms(SpreadWorld(), monkeypatch, in_flight, command) < 3000
-
-
-def test_the_previous_level_has_no_local_keepalives(monkeypatch):
-    monkeypatch.setattr(watcher, "LOCAL", None)
-    assert bystander_wait_ms(SpreadWorld(level_max=OLD), monkeypatch, "MSET a 2 c 2", "SORT {b}l STORE {b}s") > 0

@@ -65,14 +65,6 @@ def test_fifty_blocks_take_the_attempts_and_entries_of_one(watch, is_fetched):
     assert attempts == 1 and entries <= work_of(1, watch, is_fetched)[1]
 
 
-def test_below_level_10_each_block_has_its_own_transaction():
-    world = SpreadWorld(level_max=9)
-    clients = watching(world, "{a}1", "{a}2", "{a}3")
-    world.ask(2, "SET {a}2 5")
-    assert execute(world, clients, [f"INCR {{a}}{each} / INCR {{c}}{each}" for each in "123"]) == [[1, 1], None, [1, 1]]
-    assert world.info(1, "bundled_requests") == 0
-
-
 def change_one_watched_key(world, is_fetched):
     clients = watching(world, "{a}1", "{b}2 {a}2", "{a}3")
     world.ask(2, "SET {b}2 changed")
