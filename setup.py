@@ -35,8 +35,8 @@ HOT = {
     "database slot_array deadline_heap deadline_schedule eviction hyperloglog uses resting/*",
     "makoredis/data/effects": "base bodies/hashes bodies/keys bodies/lists bodies/sets bodies/sorted_sets "
     "bodies/streams bodies/strings",
-    "makoredis/data/rdb": "lzf listpack reader writer module encode decode payload crc64 decode_stream encode_stream "
-    "old_packs",
+    "makoredis/data/rdb": "listpack module_values encode decode payload decode_stream encode_stream old_packs",
+    "makoredis/data/rdb_io": "lzf reader writer module crc64",
     "makoredis/data/values": "list hash set sorted_set ranking scan_dict stream stream_group bloom_bits "
     "cuckoo_buckets centroids stream_node frozen page packed list_blocks packed_index "
     "block_lengths scan_index set_scan",
@@ -53,12 +53,12 @@ HOT = {
     "makoredis/commands/lua": "crossing interpreter run engine scripts",
     "makoredis/storage": "layout log disk engine synced store wal",
     "makoredis/txn": "authority gate encoding timing coordinator/* shard/* shard/commit/* -shard/recovery "
-    "-shard/slot_migration dedup/table dedup/sessions "
-    "state/follower state/journal state/replica watermark/tracker watermark/vectors",
-    "makoredis/cluster": "node shards tickets full_disk directory/leaders directory/slot_migration directory/slots "
-    "group/batched_disk group/commit_delay group/distance group/fast_path group/log_owner group/log_size group/replica "
-    "identity/levels net/held net/inbound net/inbox net/outbox net/transport net/long_values net/long_work "
-    "state/definitions watermark/announcer",
+    "-shard/slot_migration dedup/sessions follower replica/dedup_table replica/definition_times "
+    "replica/journal replica/replica replica/write_times watermark/tracker watermark/vectors",
+    "makoredis/cluster": "node inbox checkpoints/definitions directory/leaders directory/slot_migration "
+    "directory/slots group/fast_path group/full_disk group/replica identity/levels log/batched_disk log/commit_delay "
+    "log/distance log/log_owner log/log_size net/inbound net/long_work net/transport sending/* "
+    "transactions/announcer transactions/shards transactions/tickets",
     "makoredis/server": "server turn/agenda turn/clock turn/timer lookup/routes lookup/keys state/conditions "
     "state/monitors state/oversize stats/counters stats/lookups sessions/* -sessions/caching "
     "stats/slow_commands net/acceptor net/reactor notify/feed notify/source notify/stream scripts/scripting "
@@ -66,7 +66,7 @@ HOT = {
     "info/census info/client_info info/cluster info/sections info/shards "
     "acl/control settings/admission commands/transactions lookup/reach state/topology memory/victims",
     "makoredis/server/execute": "bounds definitions handlers leader loop performing snapshot_reads values waiters "
-    "watching wire looks",
+    "watching wire looks locality",
     "makoredis/server/request": "* delays/* -metadata",
     "makoredis/server/crossshard": "* -escalation",
 }

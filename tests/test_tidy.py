@@ -4,6 +4,7 @@ import ast
 import re
 from collections.abc import Iterator
 from functools import cache
+from itertools import accumulate
 from pathlib import Path
 
 import pytest
@@ -62,6 +63,11 @@ IMPURE_MODULES = {
 }
 """What a pure package does not import: clocks, disks, sockets, threads, chance."""
 
+BUILDER_TYPES = {
+    "makoredis.server.info": "makoredis.server.server",
+    "makoredis.cluster.verify": "makoredis.cluster.node",
+}
+"""Folders that name the type of the object that builds them. That object is a file beside the folders."""
 CYCLE_FILES_MAX = 5
 FOLDER_FILES_MAX = 20
 FILE_LINES_MAX = 800
@@ -143,9 +149,13 @@ def test_imports_point_down() -> None:
     assert not wrong, "\n".join(wrong)
 
 
+def _modules(package: str) -> dict[str, Path]:
+    return {_name(path)[:-3].replace("/", ".").removesuffix(".__init__"): path for path in _files(package)}
+
+
 def _import_graph(package: str) -> dict[str, set[str]]:
     """By module of a package, the modules of the same package that it imports."""
-    paths = {_name(path)[:-3].replace("/", ".").removesuffix(".__init__"): path for path in _files(package)}
+    paths = _modules(package)
     return {
         own: {f"{module}.{name}" if f"{module}.{name}" in paths else module for _, module, name in _imports(path)}
         & paths.keys()
@@ -167,6 +177,42 @@ def _cycles(graph: dict[str, set[str]]) -> set[frozenset[str]]:
 def test_cycles_are_found() -> None:
     graph = {"a": {"b"}, "b": {"c"}, "c": {"a", "d"}, "d": {"e"}, "e": {"d"}, "f": {"a"}}
     assert _cycles(graph) == {frozenset("abc"), frozenset("de")}
+
+
+def _folder_cycles(graph: dict[str, set[str]]) -> set[frozenset[str]]:
+    """The circles among the folders and files of one parent, at any depth, that have a folder in them."""
+    siblings: dict[str, set[str]] = {}
+    for own, others in graph.items():
+        for other in others:
+            pairs = zip(accumulate(own.split("."), "{}.{}".format), accumulate(other.split("."), "{}.{}".format))
+            if differing := next((pair for pair in pairs if pair[0] != pair[1]), None):
+                siblings.setdefault(differing[0], set()).add(differing[1])
+                siblings.setdefault(differing[1], set())
+    folders = {module.rpartition(".")[0] for module in graph}
+    return {cycle for cycle in _cycles(siblings) if cycle & folders}
+
+
+def test_circles_of_folders_are_found() -> None:
+    graph = {"p.a.x": {"p.b.c.y"}, "p.b.z": {"p.a.w"}, "p.b.c.y": {"p.b.z"}, "p.a.w": {"p.a.v"}, "p.a.v": {"p.a.w"}}
+    assert _folder_cycles(graph) == {frozenset({"p.a", "p.b"})}
+    assert _folder_cycles({"p.a.x": {"p.file"}, "p.file": {"p.a.y"}}) == {frozenset({"p.a", "p.file"})}
+
+
+def test_folders_import_one_way_at_every_depth() -> None:
+    """Imports inside functions and for the type checker count too."""
+    graph = _import_graph("makoredis")
+    for folder, builder in BUILDER_TYPES.items():
+        for module in graph:
+            if module.startswith(f"{folder}."):
+                graph[module].discard(builder)
+    assert not _folder_cycles(graph)
+
+
+def test_no_module_only_passes_names_on() -> None:
+    def is_empty(path: Path) -> bool:
+        return all(isinstance(node, ast.Expr | ast.Import | ast.ImportFrom) for node in _tree(path).body)
+
+    assert [_name(path) for path in _files(*CODE) if not path.name.startswith("__") and is_empty(path)] == []
 
 
 def test_transactions_have_no_import_cycle() -> None:

@@ -13,8 +13,8 @@ from makoredis.base.addresses import DEFAULT_PORT, PORT_MAX
 from makoredis.base.config import PEER_PORT_OFFSET, ConfigError, FileConfig, load_config
 from makoredis.boot.processes.launcher import launch
 from makoredis.boot.setup.member import LOOPBACK, check_free
-from makoredis.cluster.directory.shard_set import SHARDS_MAX
-from makoredis.cluster.membership.joining import DEFAULT_REPLICATION_FACTOR
+from makoredis.cluster.topology.joining import DEFAULT_REPLICATION_FACTOR
+from makoredis.cluster.topology.shard_set import SHARDS_MAX
 
 NODES_MAX = 32
 

@@ -1,16 +1,21 @@
 """One node: drives its consensus groups, its disk and its connections to the other nodes.
 
-`node` starts and ticks everything, by its `settings`, after the `start_checks`. `shards` drives the participants and
-the coordinator. Beside these: `tickets` (of requests), `sessions` (reports closed ones to the shards), `full_disk`,
-`reports` (log lines for operators), and `jobs`, the scheduler of all background work.
+`node` builds and ticks everything, by its `settings`, and `inbox` hands each arriving message to its receiver. `jobs`
+is the scheduler of all background work. Each folder imports only those below it.
 
-* `group`: one replica of one consensus group
-* `directory`: slot → shard → leader, and changes of that
-* `watermark`: how current this node's replicas are
-* `state`: checkpoints, snapshots and backups
-* `membership`: the nodes of the cluster
-* `identity`: the cluster's id, and each member's data directory
-* `balancer`: runs the planner, which moves replicas and leaders
+* `changes`: changes that an operator makes to a running node, such as a recovery
 * `verify`: replicas compare their data
+* `balancer`: runs the planner, which moves replicas and leaders
+* `identity`: the cluster's id, its feature level, and each member's data directory
+* `membership`: adds and removes nodes and shards
+* `hosting`: opens and removes this node's replicas
+* `checkpoints`: checkpoints, snapshots and backups
+* `transactions`: drives the shards' leaders and the coordinator, and exchanges watermarks
+* `directory`: slot → shard → leader, and slot migrations
+* `sending`: batches the messages that leave
+* `group`: one replica of one consensus group
+* `stored`: reads a replica's checkpoint
 * `net`: connections and messages between nodes
+* `log`: writes a replica's log
+* `topology`: the records of members and shards
 """

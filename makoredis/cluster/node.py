@@ -16,45 +16,45 @@ from makoredis.base.tls import Poller
 from makoredis.base.uptime import uptime_seconds
 from makoredis.cluster.balancer.driver import Balancer
 from makoredis.cluster.balancer.repairs import Repairs
-from makoredis.cluster.directory.resizing import Resizer
-from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.directory.slot_gossip import SlotGossip
+from makoredis.cluster.checkpoints.checkpointer import ShardCheckpointer
+from makoredis.cluster.checkpoints.definitions import CommittedDefinitions
+from makoredis.cluster.checkpoints.keepers import Keepers
+from makoredis.cluster.checkpoints.log_files import LogFiles
 from makoredis.cluster.directory.slots import SlotMap
-from makoredis.cluster.directory.summaries import ShardSummaries
-from makoredis.cluster.full_disk import FullDisk
-from makoredis.cluster.group.batched_disk import JointDisk
-from makoredis.cluster.group.loader import GroupLoader, initialise, stored_shards
-from makoredis.cluster.group.local_replicas import LocalReplicas
-from makoredis.cluster.group.log_owner import Host, Written, nothing
+from makoredis.cluster.group.full_disk import FullDisk
 from makoredis.cluster.group.quiescence import Quiescence
-from makoredis.cluster.group.replay import replay
-from makoredis.cluster.group.replay_marks import UNSYNCED_SECONDS, ReplayMarks, load_decided
 from makoredis.cluster.group.replica import ShardReplica
-from makoredis.cluster.identity.addresses import AddressBook
+from makoredis.cluster.hosting.loader import GroupLoader, initialise, stored_shards
+from makoredis.cluster.hosting.local_replicas import LocalReplicas
+from makoredis.cluster.hosting.replay import replay
+from makoredis.cluster.hosting.replay_marks import UNSYNCED_SECONDS, ReplayMarks, load_decided
+from makoredis.cluster.hosting.slot_gossip import SlotGossip
+from makoredis.cluster.hosting.summaries import ShardSummaries
 from makoredis.cluster.identity.changed_settings import adopt_settings, usable_databases
 from makoredis.cluster.identity.driver import NodeIdentity
 from makoredis.cluster.identity.levels import Levels
+from makoredis.cluster.inbox import Inbox
 from makoredis.cluster.jobs import Jobs
+from makoredis.cluster.log.batched_disk import JointDisk
+from makoredis.cluster.log.log_owner import Host, Written, nothing
+from makoredis.cluster.membership.addresses import AddressBook
 from makoredis.cluster.membership.connectivity import Connectivity
 from makoredis.cluster.membership.driver import Membership
-from makoredis.cluster.membership.members import notes_of
+from makoredis.cluster.membership.resizing import Resizer
 from makoredis.cluster.net.clocks import PeerClocks
 from makoredis.cluster.net.feed_messages import Definitions
-from makoredis.cluster.net.inbox import Inbox
 from makoredis.cluster.net.keepalives import Keepalives
-from makoredis.cluster.net.long_values import LongValues
 from makoredis.cluster.net.messages import PROTOCOL_VERSION, Hello
-from makoredis.cluster.net.outbox import Outbox
 from makoredis.cluster.net.transport import Transport
-from makoredis.cluster.reports import CatchingUp, GroupReports
+from makoredis.cluster.sending.long_values import LongValues
+from makoredis.cluster.sending.outbox import Outbox
 from makoredis.cluster.settings import NodeSettings
-from makoredis.cluster.shards import Outside, Shards
-from makoredis.cluster.start_checks import check_members, check_volatile
-from makoredis.cluster.state.checkpointer import ShardCheckpointer
-from makoredis.cluster.state.definitions import CommittedDefinitions
-from makoredis.cluster.state.keepers import Keepers
-from makoredis.cluster.state.loading import Progress
-from makoredis.cluster.state.log_files import LogFiles
+from makoredis.cluster.stored.loading import Progress
+from makoredis.cluster.topology.members import notes_of
+from makoredis.cluster.topology.reports import CatchingUp, GroupReports
+from makoredis.cluster.topology.shard_set import METADATA
+from makoredis.cluster.topology.start_checks import check_members, check_volatile
+from makoredis.cluster.transactions.shards import Outside, Shards
 from makoredis.cluster.verify.driver import Verifier
 from makoredis.consensus.progress import LONG_AGO
 from makoredis.consensus.raft import Raft
@@ -70,8 +70,8 @@ from makoredis.storage.disk import DiskState, DiskThread, Durability
 from makoredis.storage.errors import Damaged, DiskFull, FilesDeleted
 from makoredis.storage.layout import FORMAT_VERSION
 from makoredis.storage.store import Store, open_leveldb, open_store
+from makoredis.txn.replica.checkpoint import decode_checkpoint
 from makoredis.txn.shard.participant import Participant
-from makoredis.txn.state.checkpoint import decode_checkpoint
 from makoredis.upgrade.migration import migrate
 from makoredis.version import VERSION
 

@@ -12,10 +12,10 @@ from makoredis.data.access import Access
 from makoredis.data.effects import Delete, PutValue
 from makoredis.data.encoding import encode_put
 from makoredis.data.keyspace import Cold, Content
-from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.payload import dump as dump_value
 from makoredis.data.rdb.payload import is_intact
 from makoredis.data.rdb.payload import restore as restore_value
+from makoredis.data.rdb_io.errors import BadFormat
 from makoredis.data.uses import USE_COUNT_MAX
 from makoredis.data.values import Document, TimeSeries
 from makoredis.data.values.vector_set import VectorSet

@@ -12,8 +12,8 @@ from makoredis.commands.registry import command
 from makoredis.commands.scripting import key_count
 from makoredis.data.access import Access
 from makoredis.data.effects import DeleteLibrary, PutLibrary
-from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.payload import dump_libraries, is_intact, restore_libraries
+from makoredis.data.rdb_io.errors import BadFormat
 from resp.replies import OK, Map, Reply, SetReply, Simple
 
 _NOT_FOUND = ClientError("ERR Function not found")

@@ -13,9 +13,9 @@ from makoredis.data.deadlines import Deadlines
 from makoredis.data.encoding_stream import decode_stream, encode_stream
 from makoredis.data.excerpts import decode_excerpt
 from makoredis.data.keyspace import Cold, Content, Keyspace
-from makoredis.data.rdb.module import read_module, write_module
-from makoredis.data.rdb.reader import Reader
-from makoredis.data.rdb.writer import Writer
+from makoredis.data.rdb.module_values import read_module, write_module
+from makoredis.data.rdb_io.reader import Reader
+from makoredis.data.rdb_io.writer import Writer
 from makoredis.data.values import Array, Hash, List, ModuleValue, Set, SortedSet, Stream, Value
 from makoredis.data.values.module import BYTES_PER_ELEMENT
 from makoredis.data.values.packed import BYTE

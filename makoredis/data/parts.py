@@ -1,7 +1,7 @@
 """Large collections ⇄ parts of bounded size, so that neither writing nor loading one blocks a node (docs/adr/0003).
 
 A part is a letter and MessagePack; the letters are a file format. The first part has the type, and the following ones
-have elements. These are the *base*. Behind it come the effects since then (`makoredis.txn.state.journal`).
+have elements. These are the *base*. Behind it come the effects since then (`makoredis.txn.replica.journal`).
 
 `freeze` gives the base of one moment, however the collection changes while the parts are made. Lists, sorted sets,
 streams, sets and arrays are copied on write. A dict cannot be iterated while it changes, so the references in a hash

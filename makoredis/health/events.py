@@ -6,8 +6,8 @@ from dataclasses import field
 
 from makoredis.base.ids import ShardId
 from makoredis.base.record import record
-from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.reports import group_name
+from makoredis.cluster.topology.reports import group_name
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.data.slot_table import Run
 
 Finding = tuple[str, str]

@@ -4,9 +4,9 @@ from makoredis.base.addresses import address_text
 from makoredis.base.ids import ShardId
 from makoredis.base.latencies import Latencies
 from makoredis.base.record import record
-from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.directory.slots import count_slots
-from makoredis.cluster.membership.members import notes_of, placement_of, wanted_group
+from makoredis.cluster.topology.members import notes_of, placement_of, wanted_group
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.consensus.core import Status
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import HASH_BITS

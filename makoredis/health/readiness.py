@@ -5,10 +5,10 @@ lost its data is not ready until the cluster has the redundancy back, and anothe
 """
 
 from makoredis.base.ids import ShardId
-from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.membership.members import notes_of, placement_of, wanted_group
 from makoredis.cluster.node import Node
-from makoredis.cluster.reports import group_name
+from makoredis.cluster.topology.members import notes_of, placement_of, wanted_group
+from makoredis.cluster.topology.reports import group_name
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.consensus.types import Configuration
 from makoredis.health.verdict import shard_names
 from makoredis.placement.model import Labels, Placement

@@ -15,8 +15,9 @@ import trio
 
 from makoredis.base.ids import NodeId
 from makoredis.base.tls import TlsSocket, common_name
-from makoredis.cluster.group.log_owner import nothing
+from makoredis.cluster.changes.own_address import OwnAddress
 from makoredis.cluster.jobs import repeat
+from makoredis.cluster.log.log_owner import nothing
 from makoredis.cluster.net.batch_messages import (
     AwaitKeys,
     BackdateWaiter,
@@ -49,7 +50,6 @@ from makoredis.cluster.net.messages import (
     ToShard,
 )
 from makoredis.cluster.net.messages import Listeners as ListenersMessage
-from makoredis.cluster.net.own_address import OwnAddress
 from makoredis.cluster.node import Clients, Node
 from makoredis.data.access import Access
 from makoredis.data.keyspace import Keyspace
@@ -64,7 +64,7 @@ from makoredis.server.execute.indexing import Indexing
 from makoredis.server.execute.leader import Leader
 from makoredis.server.execute.performing import Performer
 from makoredis.server.execute.range_views import RangeViews
-from makoredis.server.execute.replayable import Replay
+from makoredis.server.execute.replayable import RecoveredRequests
 from makoredis.server.execute.snapshot_reads import SnapshotReads
 from makoredis.server.info.causes import Causes
 from makoredis.server.info.census import Census
@@ -394,7 +394,7 @@ class Server(Stages):
         return self.conditions.leader_refusal(space) is not None or self.conditions.oversize.is_measured()
 
     def replay(self, participant: Participant, records: list[Record]) -> int:
-        return Replay(self.handlers).run(participant, records)
+        return RecoveredRequests(self.handlers).run(participant, records)
 
     def peer_connected(self, node: NodeId) -> None:
         """Messages on the old connection may have been lost."""

@@ -7,6 +7,7 @@ waits for.
 * `authority`: the version of users and definitions that a request needs
 * `shard`: a shard's leader
 * `coordinator`: the node that drives a transaction over several shards, by `messages` and with their `timing`
-* `state`: a replica, its checkpoint, and the snapshot over all shards
+* `replica`: a shard's replicated state and its checkpoint
+* `follower`: one snapshot over all shards of a node
 * `dedup`: exactly-once execution
 """

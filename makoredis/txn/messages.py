@@ -10,20 +10,10 @@ from typing import Union
 from makoredis.base.record import Wire, field, wire_decoder
 from makoredis.data.effects import Effect
 from makoredis.data.slot_table import POSITION_MAX, SLOT_TABLE_DB, position_of
-from makoredis.txn.entries import ClosedEpochs
 from makoredis.txn.watermark.vectors import WireVector
 
 TransactionId = tuple[int, int]
 """Incarnation of the coordinating node, and a number; every attempt has its own."""
-
-
-class Watermark(Wire):
-    """A leader's announcement: everything of its log up to `ts` is chosen, and how its earlier epochs ended."""
-
-    shard: int
-    epoch: int
-    ts: int
-    closed: list[ClosedEpochs]
 
 
 class KeyLock(Wire):

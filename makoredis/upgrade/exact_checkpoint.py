@@ -20,7 +20,7 @@ from makoredis.data.slots import slot_of
 from makoredis.storage.engine import Engine, Ops, Reader
 from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log
 from makoredis.storage.state import TOMBSTONE, CheckpointWriter, StateTable
-from makoredis.upgrade.format2 import Replay, StateBlob, decode_blob, decode_payload
+from makoredis.upgrade.format2 import Format2Loader, StateBlob, decode_blob, decode_payload
 
 GROUP_0 = ShardId(0)
 ROWS_PER_PAUSE = 4096
@@ -78,7 +78,7 @@ def _advance_ops(reader: Reader, table: StateTable, entries: list[Entry], config
     logged = [entry for entry in entries if entry.kind == EntryKind.NORMAL]
     names, flushed_at, databases = _changed_by(logged)
     space = Keyspace(max(len(blob.numbers), databases), config)
-    replay = Replay(space, metadata.index, blob)
+    replay = Format2Loader(space, metadata.index, blob)
     for count, row in enumerate(table.rows(reader)):
         if count % ROWS_PER_PAUSE == 0:
             yield []

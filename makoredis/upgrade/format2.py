@@ -17,7 +17,7 @@ from makoredis.data.effects import Effect
 from makoredis.data.encoding import decode_value
 from makoredis.data.keyspace import Keyspace
 from makoredis.storage.state import TOMBSTONE, Row
-from makoredis.txn.state.rows import apply_unless_included
+from makoredis.txn.replica.rows import apply_unless_included
 
 
 class StateBlob(Wire):
@@ -69,7 +69,7 @@ def decode_blob(encoded: bytes) -> StateBlob:
     return _decode_blob(encoded) if encoded else StateBlob(0, [], {})
 
 
-class Replay:
+class Format2Loader:
     """Fills an empty keyspace from a checkpoint: `put` its rows, then `take` the entries behind it in order."""
 
     def __init__(self, space: Keyspace, checkpoint_index: int, blob: StateBlob) -> None:

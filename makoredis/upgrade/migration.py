@@ -29,7 +29,7 @@ from makoredis.storage.state import Checkpoint, load_checkpoint
 from makoredis.storage.store import Store
 from makoredis.txn.encoding import encode_payload
 from makoredis.txn.entries import EntryPayload, TransactionRecord
-from makoredis.txn.state.checkpoint import ShardCheckpoint
+from makoredis.txn.replica.checkpoint import ShardCheckpoint
 from makoredis.upgrade.exact_checkpoint import GROUP_0, Incomplete, blank_replica_ops, exact_checkpoint_ops
 from makoredis.upgrade.format2 import decode_blob, decode_notes, decode_payload
 

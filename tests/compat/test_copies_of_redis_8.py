@@ -13,7 +13,7 @@ from makoredis.copying.from_redis import export
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.payload import dump, restore
 from makoredis.data.values.vector_set import Quantization, Vector, VectorForm, VectorSet
-from makoredis.data.vectors import from_numbers, quantize
+from makoredis.data.values.vectors import from_numbers, quantize
 from tests.cluster.backups.test_redis_replicas import catch_up, port_of, serving
 from tests.cluster.processes import Cluster, wait_for
 from tests.compat import test_redis_files

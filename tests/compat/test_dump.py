@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.file import Entry, FileWriter, Library, read_file
-from makoredis.data.rdb.writer import COMPRESSIBLE_BYTES
+from makoredis.data.rdb_io.writer import COMPRESSIBLE_BYTES
 from tests.compat.harness import Differential, InProcessSide, NetworkSide, arguments, parse_reply
 from tests.compat.versions import is_open
 

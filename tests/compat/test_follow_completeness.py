@@ -10,7 +10,7 @@ import redis
 
 from makoredis.admin.tools.rdb_tool import import_file
 from makoredis.client.wire import Address, Failed
-from makoredis.copying.from_redis.replay import Replay
+from makoredis.copying.from_redis.replay import HistoryWriter
 from tests.cluster.processes import ServerProcess, wait_for
 from tests.compat.test_follow import following, told
 from tests.compat.test_rdb_tool import LIBRARY, client, real_server
@@ -83,7 +83,7 @@ def test_renewed_deadlines_lose_nothing(makoredis_server: ServerProcess, client:
     ],
 )
 def test_deadlines_pass_only_after_the_replay(makoredis_server: ServerProcess, client: redis.Redis, past: str) -> None:
-    replay = Replay(Address("127.0.0.1", makoredis_server.port, "default", ""), "the source")
+    replay = HistoryWriter(Address("127.0.0.1", makoredis_server.port, "default", ""), "the source")
     replay.apply(line.encode().split() for line in past.split(";"))
     assert client.exists("k")
     replay.finish()
@@ -92,7 +92,7 @@ def test_deadlines_pass_only_after_the_replay(makoredis_server: ServerProcess, c
 
 def test_xsetid_below_a_deleted_entry_is_replayed(makoredis_server: ServerProcess, client: redis.Redis) -> None:
     """Redis 7.0 accepts it."""
-    replay = Replay(Address("127.0.0.1", makoredis_server.port, "default", ""), "the source")
+    replay = HistoryWriter(Address("127.0.0.1", makoredis_server.port, "default", ""), "the source")
     writes = """XADD low 1 f v; MULTI; XADD low 100 f v; XDEL low 100; XSETID low 2 ENTRIESADDED 7; EXEC; XADD low 3 f v
         ; XADD high 1 f v; XDEL high 1; XSETID high 5"""
     replay.apply(line.encode().split() for line in writes.split(";"))
@@ -103,7 +103,7 @@ def test_xsetid_below_a_deleted_entry_is_replayed(makoredis_server: ServerProces
 
 
 def test_deadlines_are_exact_after_a_replay(makoredis_server: ServerProcess, client: redis.Redis) -> None:
-    replay = Replay(Address("127.0.0.1", makoredis_server.port, "default", ""), "the source")
+    replay = HistoryWriter(Address("127.0.0.1", makoredis_server.port, "default", ""), "the source")
     far = 253402300799000
     writes = f"""SET px PX; SETEX relative 100 v; SET far v PXAT {far}; SET near v PXAT {far}; PEXPIREAT near {LATE} LT
         ; SET kept v PXAT {LATE}; SET kept w KEEPTTL; MULTI; SET unfinished v"""

@@ -15,7 +15,7 @@ import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
-from makoredis.data.rdb.writer import COMPRESSIBLE_BYTES
+from makoredis.data.rdb_io.writer import COMPRESSIBLE_BYTES
 from tests.compat import (
     test_bits,
     test_geo,

@@ -14,7 +14,7 @@ import redis
 
 from makoredis.client.wire import Address, Failed, Wire
 from makoredis.copying.from_redis.append_only import replay_commands
-from makoredis.copying.from_redis.replay import Replay
+from makoredis.copying.from_redis.replay import HistoryWriter
 from makoredis.copying.from_redis.verify import verify
 from tests.compat import test_random_documented as documented
 from tests.compat.newer_servers import program
@@ -129,7 +129,7 @@ def test_what_a_real_server_logs_is_replayed(tmp_path, new_server, variable):
         for command in filter(lambda each: re.match(ONLY, each[0]), write_commands(real)):
             succeeded = 0
             for seed in range(ROUNDS):
-                position, replay = log.stat().st_size, Replay(address, "Redis")
+                position, replay = log.stat().st_size, HistoryWriter(address, "Redis")
                 done = run_some(real, Maker(Random(f"{command[0]} {seed}"), [command]))
                 succeeded += len(done)
                 try:

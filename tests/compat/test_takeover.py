@@ -16,7 +16,7 @@ import redis
 from makoredis.admin.tools import rdb_tool
 from makoredis.client.wire import Address, Failed
 from makoredis.copying.from_redis.rdb_import import batches_of
-from makoredis.copying.from_redis.replay import Replay
+from makoredis.copying.from_redis.replay import HistoryWriter
 from makoredis.copying.from_redis.takeover import KEPT_MAX
 from makoredis.copying.from_redis.verify import verify
 from makoredis.copying.loader.target import Target
@@ -317,7 +317,7 @@ def test_least_rights(target, log, less):
 
 
 def test_a_connection_that_was_closed_in_a_lull(target):
-    replay, ours = Replay(address_of(target), "Redis"), target.client(db=3)
+    replay, ours = HistoryWriter(address_of(target), "Redis"), target.client(db=3)
     replay.apply([[b"SELECT", b"3"], [b"INCR", b"count"]])
     assert ours.client_kill_filter(_type="normal", skipme=True)
     replay.apply([[b"INCR", b"count"]])
@@ -367,7 +367,7 @@ CAPPED = (
 
 def test_deadlines_of_fields_are_compared_as_on_the_source(target):
     """Valkey sends the condition with all fields. The far deadline is not held, and the near one is."""
-    replay, far = Replay(address_of(target), "Valkey"), 6_000_000_000_000
+    replay, far = HistoryWriter(address_of(target), "Valkey"), 6_000_000_000_000
     writes = f"""HSET h a 1 b 1 c 1 d 1; HPEXPIREAT h {LATE} FIELDS 2 a c; HPEXPIREAT h {far} GT FIELDS 2 a b
         ; MULTI; HPEXPIREAT h {far} LT FIELDS 2 c d; HPEXPIREAT h {LATE} LT FIELDS 1 d; EXEC"""
     replay.apply(line.encode().split() for line in writes.split(";"))

@@ -10,7 +10,7 @@ import pytest
 from makoredis.admin.tools.aof_import import import_parts
 from makoredis.client.wire import Failed
 from makoredis.copying.from_redis.indexes import SourceIndexes
-from makoredis.copying.from_redis.replay import Replay
+from makoredis.copying.from_redis.replay import HistoryWriter
 from tests.compat import test_takeover
 from tests.compat.test_follow import OF_SEARCH, following
 from tests.compat.test_follow_completeness import stop
@@ -80,7 +80,7 @@ def test_a_later_index_with_the_name_of_another_sources(real, other, target, log
 
 
 def test_the_indexes_of_a_source_are_tracked(target):
-    replay = Replay(address_of(target), "Redis")
+    replay = HistoryWriter(address_of(target), "Redis")
     indexes = SourceIndexes(replay.load(SEARCH, replaces=False).catalog)
     writes = [line.encode().removeprefix(b"_").split() for line in OF_SEARCH.strip().splitlines()]
     for write in (each for each in writes if each[0].startswith(b"FT.")):

@@ -11,7 +11,7 @@ from makoredis.data.config import DataConfig
 from makoredis.data.rdb import listpack, types
 from makoredis.data.rdb.file import Entry
 from makoredis.data.rdb.payload import _finish, dump, restore
-from makoredis.data.rdb.writer import Writer
+from makoredis.data.rdb_io.writer import Writer
 from tests.compat import test_takeover
 from tests.compat.harness import InProcessSide, arguments
 from tests.compat.newer_servers import program

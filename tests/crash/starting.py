@@ -18,9 +18,9 @@ from makoredis.boot.join.repair import Repair
 from makoredis.boot.offline import survivor
 from makoredis.boot.start import serving
 from makoredis.cluster.balancer.damage import NO_MEMBER
-from makoredis.cluster.membership.joining import Offer, Roster
-from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.net.messages import RepairVerdict
+from makoredis.cluster.topology.joining import Offer, Roster
+from makoredis.cluster.topology.members import notes_of
 from makoredis.server.config.places import Places
 from makoredis.storage.space import DiskSpace
 

@@ -5,7 +5,7 @@ from contextlib import suppress
 import pytest
 import redis
 
-from makoredis.cluster.full_disk import DISK_LOW_TEXT, refusal_for
+from makoredis.cluster.group.full_disk import DISK_LOW_TEXT, refusal_for
 from makoredis.commands.table import TABLE
 from tests.cluster.processes import wait_for
 from tests.crash.test_full_disk import MIB, accepts, fill, pytestmark, small_disk  # noqa: F401 - a fixture and a mark

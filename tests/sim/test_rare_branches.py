@@ -9,8 +9,8 @@ import pytest
 
 from makoredis.base.ids import Index, NodeId, Term
 from makoredis.base.marks import rare_branch, recorders
-from makoredis.cluster.identity.evidence import NO_EPOCH, closing_entry
-from makoredis.cluster.watermark.in_doubt import end_epoch_if_in_doubt
+from makoredis.cluster.changes.evidence import NO_EPOCH, closing_entry
+from makoredis.cluster.transactions.in_doubt import end_epoch_if_in_doubt
 from makoredis.consensus.follower import take_over
 from makoredis.consensus.messages import Promise
 from makoredis.consensus.types import Entry, EntryKind, Role, encode_configuration
@@ -19,8 +19,8 @@ from makoredis.data.slots import slot_of
 from makoredis.txn.encoding import encode_payload
 from makoredis.txn.entries import ClosedEpochs, EntryPayload, decode_payload
 from makoredis.txn.messages import Commit
+from makoredis.txn.replica.replica import Replica
 from makoredis.txn.shard.in_place import InPlace
-from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import FACTS_KEEP_US, FACTS_MAX, Knowledge
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.transactions.test_edges_two_phase import lose

@@ -62,7 +62,7 @@ FORCED = {
         "paxos: a candidate fetches a log in pieces", "consensus.log:Log.slice_behind", 1, _shorten
     ),
     "forced-damaged-snapshot": Forced(
-        "snapshot: a damaged one is rejected", "cluster.state.snapshots:SnapshotReceiver.install", 0.4, _damage
+        "snapshot: a damaged one is rejected", "cluster.checkpoints.snapshots:SnapshotReceiver.install", 0.4, _damage
     ),
     "forced-forgotten-snapshot": Forced(
         "snapshot: the receiver starts over", "consensus.snapshot:receive", 0.1, _forget, 20

@@ -7,7 +7,7 @@ from typing import Any
 
 from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.record import changed
-from makoredis.cluster.membership.members import notes_of, placement_of, with_placement
+from makoredis.cluster.topology.members import notes_of, placement_of, with_placement
 from makoredis.consensus.core import ChangeRefused
 from tests.swarm.connection import Unavailable
 from tests.swarm.events import Events, When

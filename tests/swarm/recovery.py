@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any
 
-from makoredis.cluster.membership.members import placement_of
+from makoredis.cluster.topology.members import placement_of
 from tests.sim.cluster.recovering import continue_alone
 from tests.swarm.actions import add
 from tests.swarm.connection import Connection, Unavailable

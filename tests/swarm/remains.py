@@ -11,10 +11,10 @@ from math import inf
 from types import FrameType, FunctionType, ModuleType
 from typing import Any
 
-from makoredis.cluster.membership.members import notes_of
-from makoredis.cluster.state.snapshots.receiver import RECEIVING_FILE
+from makoredis.cluster.checkpoints.snapshots.receiver import RECEIVING_FILE
+from makoredis.cluster.topology.members import notes_of
 from makoredis.storage.layout import key_shard, log_key
-from makoredis.txn.dedup.table import RequestTable
+from makoredis.txn.replica.dedup_table import RequestTable
 from tests.swarm.connection import ask
 from tests.swarm.faults import HOUR_MS
 

@@ -24,12 +24,12 @@ from makoredis.base.errors import Diverged
 from makoredis.base.levels import LEVEL_MAX, LEVEL_MIN
 from makoredis.base.record import wire_encode
 from makoredis.client import wire
+from makoredis.cluster.checkpoints.capture import Capture
+from makoredis.cluster.checkpoints.checkpointer import ShardCheckpointer
 from makoredis.cluster.directory.slot_migration import Mover
-from makoredis.cluster.membership.members import notes_of
+from makoredis.cluster.log.budget import UNLIMITED
 from makoredis.cluster.net.batch_messages import Submit
-from makoredis.cluster.state.budget import UNLIMITED
-from makoredis.cluster.state.capture import Capture
-from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.topology.members import notes_of
 from makoredis.consensus.core import ElectionRule
 from makoredis.copying.archive.stores import DirectoryStore
 from makoredis.data.markers import Marked

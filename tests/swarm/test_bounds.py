@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from makoredis.cluster.state.job_writes import QUEUE_BYTES_MAX, JobWrites
+from makoredis.cluster.checkpoints.job_writes import QUEUE_BYTES_MAX, JobWrites
 from makoredis.consensus import replication
 from makoredis.consensus.raft import Raft
 from makoredis.data.values.list import List

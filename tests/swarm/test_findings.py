@@ -7,7 +7,7 @@ import pytest
 
 from makoredis.base.errors import Fatal
 from makoredis.client.wire import Wire
-from makoredis.cluster.state.capture import Capture
+from makoredis.cluster.checkpoints.capture import Capture
 from makoredis.placement.model import Labels
 from makoredis.server.execute.snapshot_reads import SnapshotReads
 from makoredis.server.notify.feed import Feed
@@ -231,7 +231,7 @@ def test_a_database_whose_keys_were_deleted_one_by_one_keeps_no_block_of_them(re
         small, large = [f"small{at}" for at in range(20)], [f"large{at}" for at in range(30)]
         ask(node, *(f"SET {key} value" for key in small), *(f"SETRANGE {key} 100000 x" for key in large))
         save()
-        with patch("makoredis.cluster.state.checkpointer.WORN_SHARE", 0):  # the counts never call the run worn
+        with patch("makoredis.cluster.checkpoints.checkpointer.WORN_SHARE", 0):  # the counts never call the run worn
             for keys in (small, large):
                 assert node.leftovers()
                 ask(node, " ".join(["DEL", *keys]))

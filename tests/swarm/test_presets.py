@@ -8,9 +8,9 @@ from types import SimpleNamespace
 import pytest
 
 from makoredis.base.errors import ClientError
+from makoredis.cluster.checkpoints.snapshots import SnapshotReceiver
 from makoredis.cluster.directory.journal_copy import JournalCopy
 from makoredis.cluster.membership import driver
-from makoredis.cluster.state.snapshots import SnapshotReceiver
 from makoredis.commands.guards import Guards
 from makoredis.consensus.progress import Progress
 from makoredis.server.crossshard.delta_fetch import Borrowing

@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.cluster.state.block_capture import BlockCapture
+from makoredis.cluster.checkpoints.block_capture import BlockCapture
 from makoredis.storage.store import Store
 from tests.sim.run import PRESETS
 from tests.sim.seeds import few_of

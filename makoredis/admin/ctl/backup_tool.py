@@ -14,7 +14,7 @@ from makoredis.base.uptime import monotonic
 from makoredis.client.cluster import ClusterClient, retried
 from makoredis.client.node_client import await_node, seconds_left
 from makoredis.client.wire import Address, Failed, Outcome, Refused, Wire, is_disconnect
-from makoredis.cluster.state.backup import BackupHead
+from makoredis.cluster.checkpoints.backup import BackupHead
 from makoredis.copying.loader.backup_file import BackupFile, NotABackup, damaged_texts, left_out_text
 from makoredis.copying.loader.download import PIECE_SECONDS_MIN, begin_backup, download
 from makoredis.copying.loader.load import ending_with

@@ -19,7 +19,7 @@ from makoredis.base.console import time_text
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import ShardId
 from makoredis.client.wire import Address, Failed, NoReply, Refused, Wire, plain
-from makoredis.cluster.identity.plan import (
+from makoredis.cluster.changes.recovery_plan import (
     SLOT_TABLE,
     Audit,
     Order,
@@ -32,7 +32,7 @@ from makoredis.cluster.identity.plan import (
     rolled_back_keys,
     unlisted_until,
 )
-from makoredis.cluster.reports import group_name
+from makoredis.cluster.topology.reports import group_name
 
 ASK_SECONDS = 30.0
 PARTIAL_LINES_MAX = 100

@@ -47,9 +47,9 @@ from makoredis.boot.start.serving import holding_ports
 from makoredis.client.cluster import REFUSALS, RETRY_SECONDS
 from makoredis.client.wire import Address as Login
 from makoredis.client.wire import NoReply, NoServer, Refused, Wire
-from makoredis.cluster.membership.joining import Offer, Request, Roster, proof
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.net.names import wait_for_own_name
+from makoredis.cluster.topology.joining import Offer, Request, Roster, proof
 from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
 from makoredis.server.net.peer_guard import exposure

@@ -21,9 +21,9 @@ from makoredis.base.config import PEER_PORT_OFFSET
 from makoredis.base.ids import NodeId
 from makoredis.client.wire import Address as Login
 from makoredis.client.wire import Refused, Wire
-from makoredis.cluster.membership.joining import Found, Search
-from makoredis.cluster.membership.members import Notes, notes_of
 from makoredis.cluster.node import Node
+from makoredis.cluster.topology.joining import Found, Search
+from makoredis.cluster.topology.members import Notes, notes_of
 from makoredis.server.config.config import Config
 
 ROUND_SECONDS = 0.5

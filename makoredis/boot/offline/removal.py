@@ -5,7 +5,7 @@ from pathlib import Path
 
 from makoredis.base.ids import ShardId
 from makoredis.base.record import changed, wire_encode
-from makoredis.cluster.group.loader import stored_shards
+from makoredis.cluster.hosting.loader import stored_shards
 from makoredis.consensus.types import EntryKind
 from makoredis.data.effects import Effect
 from makoredis.data.moves import Name
@@ -20,7 +20,7 @@ from makoredis.storage.salvage_blocks import removal_ops
 from makoredis.storage.state import load_checkpoint
 from makoredis.txn.encoding import encode_payload
 from makoredis.txn.entries import TransactionRecord, decode_payload
-from makoredis.txn.state.checkpoint import decode_checkpoint
+from makoredis.txn.replica.checkpoint import decode_checkpoint
 
 INCOMPLETE = "this standby is no complete copy any more; copy its source again with `makoredis follow --replace`"
 

@@ -31,9 +31,9 @@ from makoredis.base.levels import BLOCKS
 from makoredis.base.record import record
 from makoredis.boot.offline.removal import INCOMPLETE, position_ops, shard_ops, stored_mark
 from makoredis.boot.offline.survivor import carry_on, restore_epochs, stored_group
-from makoredis.cluster.directory.shard_set import METADATA, ShardSet, first_set
-from makoredis.cluster.group.loader import stored_shards
-from makoredis.cluster.membership.members import notes_of, wanted_group
+from makoredis.cluster.hosting.loader import stored_shards
+from makoredis.cluster.topology.members import notes_of, wanted_group
+from makoredis.cluster.topology.shard_set import METADATA, ShardSet, first_set
 from makoredis.consensus.types import EntryKind
 from makoredis.data.effects import REPLACES_VALUE, Delete, Effect, ExchangeDatabases, FlushDatabase, MoveValue
 from makoredis.data.moves import Name
@@ -62,7 +62,7 @@ from makoredis.storage.space import DiskSpace
 from makoredis.storage.state import load_checkpoint, read_row
 from makoredis.storage.store import open_store
 from makoredis.txn.entries import decode_payload
-from makoredis.txn.state.checkpoint import decode_checkpoint
+from makoredis.txn.replica.checkpoint import decode_checkpoint
 from resp.inline import quote_word
 
 DATABASES = 16

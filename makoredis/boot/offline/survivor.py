@@ -27,11 +27,18 @@ from makoredis.base.ids import Index, NodeId, ShardId
 from makoredis.base.record import changed
 from makoredis.boot.offline.removal import INCOMPLETE, position_ops, stored_mark
 from makoredis.boot.setup.member import describes_cluster, founder, read_member, record_alone
-from makoredis.cluster.directory.shard_set import METADATA, first_set, refounded
-from makoredis.cluster.group.loader import stored_set, stored_shards
-from makoredis.cluster.identity.evidence import History, closed_ts_of, closing_entry, gather_evidence, owned_runs
-from makoredis.cluster.identity.plan import Order, ReplicaState, Survivor, has_one_owner_each, is_void, order_for
-from makoredis.cluster.membership.members import (
+from makoredis.cluster.changes.evidence import History, closed_ts_of, closing_entry, gather_evidence, owned_runs
+from makoredis.cluster.changes.recovery_plan import (
+    Order,
+    ReplicaState,
+    Survivor,
+    has_one_owner_each,
+    is_void,
+    order_for,
+)
+from makoredis.cluster.hosting.loader import stored_set, stored_shards
+from makoredis.cluster.net.messages import Standing
+from makoredis.cluster.topology.members import (
     located,
     notes_of,
     numbered,
@@ -40,7 +47,7 @@ from makoredis.cluster.membership.members import (
     with_notes,
     with_shards,
 )
-from makoredis.cluster.net.messages import Standing
+from makoredis.cluster.topology.shard_set import METADATA, first_set, refounded
 from makoredis.consensus.quorum import has_quorum
 from makoredis.consensus.types import (
     Configuration,
@@ -61,8 +68,8 @@ from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, loa
 from makoredis.storage.state import StateTable
 from makoredis.storage.store import Store, open_store
 from makoredis.txn.entries import ClosedEpochs, decode_payload
-from makoredis.txn.state.checkpoint import decode_checkpoint, tell_known
-from makoredis.txn.state.replica import Replica
+from makoredis.txn.replica.checkpoint import decode_checkpoint, tell_known
+from makoredis.txn.replica.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.upgrade.migration import migrate
 

@@ -19,7 +19,7 @@ from makoredis.boot.join.repair import ask_facts
 from makoredis.boot.setup.member import Member, read_member, record_join
 from makoredis.client import slot_plan
 from makoredis.client.wire import Refused, Wire
-from makoredis.cluster.membership.joining import Roster
+from makoredis.cluster.topology.joining import Roster
 from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
 from makoredis.storage.directory import WORKER_PREFIX, is_replacing

@@ -52,10 +52,10 @@ from makoredis.boot.start.peer_calls import READ_BYTES, STDIN, Stopped
 from makoredis.boot.start.process import begin_log, go_on_alone, pid_file, tell_others, tell_systemd
 from makoredis.boot.start.serving import Supervision, serve
 from makoredis.client.wire import Refused, Wire
-from makoredis.cluster.membership.joining import DEFAULT_REPLICATION_FACTOR
 from makoredis.cluster.node import Node
 from makoredis.cluster.settings import NodeSettings
-from makoredis.cluster.start_checks import check_members
+from makoredis.cluster.topology.joining import DEFAULT_REPLICATION_FACTOR
+from makoredis.cluster.topology.start_checks import check_members
 from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
 from makoredis.server.net.listeners import Endpoint, open_listeners, open_shared

@@ -18,7 +18,7 @@ from makoredis.base.config import DEFAULT_DIRECTORY, ConfigError, FileConfig, No
 from makoredis.base.errors import StorageError
 from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId
-from makoredis.cluster.group.loader import stored_set, stored_shards
+from makoredis.cluster.hosting.loader import stored_set, stored_shards
 from makoredis.server.config.parameters import ParameterTable
 from makoredis.server.transfer.redis_files import RedisFiles, has_other_data, marks_of, read_known
 from makoredis.storage.directory import (

@@ -23,8 +23,8 @@ from makoredis.base.errors import ClientError
 from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId
 from makoredis.boot.setup.settings import configure, node_settings, with_security
-from makoredis.cluster.membership.joining import DEFAULT_REPLICATION_FACTOR, Roster
 from makoredis.cluster.settings import Invitation, NodeSettings, SharedKeys
+from makoredis.cluster.topology.joining import DEFAULT_REPLICATION_FACTOR, Roster
 from makoredis.server.config.config import Config
 from makoredis.server.net.peer_guard import exposure
 from makoredis.storage.bad_sectors import read_with_zeros

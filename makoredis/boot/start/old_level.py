@@ -20,14 +20,14 @@ from makoredis.base.uptime import uptime_seconds
 from makoredis.boot.offline.survivor import stored_group
 from makoredis.boot.setup.member import read_member
 from makoredis.boot.start.peer_calls import TICK_SECONDS, PeerCalls
-from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.identity.driver import QUIET_SECONDS, check_not_lost, new_id
 from makoredis.cluster.identity.levels import old_peer_refusal
-from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.net.messages import Credentials, Hello, Refusal, Standing
 from makoredis.cluster.net.names import wait_for_own_name
 from makoredis.cluster.net.transport import BACKOFF_SECONDS_MAX, Transport
 from makoredis.cluster.settings import NodeSettings
+from makoredis.cluster.topology.members import notes_of
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.consensus.quorum import has_quorum
 from makoredis.consensus.types import Configuration
 from makoredis.server.config.config import Config

@@ -32,10 +32,10 @@ from makoredis.boot.start.loading import Loading
 from makoredis.boot.start.old_level import raise_old_level
 from makoredis.boot.start.peer_calls import READ_BYTES, STDIN
 from makoredis.boot.start.process import begin_log, go_on_alone, pid_file, stay_on, tell_others, tell_systemd, to_null
+from makoredis.cluster.log.budget import budget_for
 from makoredis.cluster.net.names import wait_for_own_name
 from makoredis.cluster.node import Clients, Node, open_node
 from makoredis.cluster.settings import NodeSettings
-from makoredis.cluster.state.budget import budget_for
 from makoredis.health.recorder import Recorder
 from makoredis.server.commands.admin import save_at_stop
 from makoredis.server.config.config import Config

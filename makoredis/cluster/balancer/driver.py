@@ -12,13 +12,13 @@ from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import NodeId
 from makoredis.base.record import changed
 from makoredis.cluster.balancer.reporter import Reporter
-from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.checkpoints.keepers import Keepers
 from makoredis.cluster.membership.connectivity import Connectivity
 from makoredis.cluster.membership.driver import Membership
-from makoredis.cluster.membership.members import leaving, notes_of, placement_of, wanted_members, with_placement
 from makoredis.cluster.settings import NodeSettings
-from makoredis.cluster.shards import Shards
-from makoredis.cluster.state.keepers import Keepers
+from makoredis.cluster.topology.members import leaving, notes_of, placement_of, wanted_members, with_placement
+from makoredis.cluster.topology.shard_set import METADATA
+from makoredis.cluster.transactions.shards import Shards
 from makoredis.consensus.types import Configuration
 from makoredis.placement.model import Labels, Placement
 from makoredis.placement.planner import plan

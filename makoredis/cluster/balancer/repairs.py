@@ -20,13 +20,13 @@ from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed
 from makoredis.cluster.balancer.damage import NO_MEMBER, Damage
 from makoredis.cluster.balancer.driver import Balancer
-from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.full_disk import Successors
+from makoredis.cluster.group.full_disk import Successors
 from makoredis.cluster.membership.driver import successors, try_transfer
-from makoredis.cluster.membership.joining import repairing
-from makoredis.cluster.membership.members import notes_of, placement_of, wanted_group, wanted_members, without_repair
 from makoredis.cluster.net.messages import DamageReport, RepairVerdict
-from makoredis.cluster.net.outbox import Outbox
+from makoredis.cluster.sending.outbox import Outbox
+from makoredis.cluster.topology.joining import repairing
+from makoredis.cluster.topology.members import notes_of, placement_of, wanted_group, wanted_members, without_repair
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.consensus.types import Configuration
 from makoredis.placement.model import Repair
 from makoredis.placement.repairs import is_rebuilt, repair_obstacle

@@ -4,11 +4,11 @@ from collections.abc import Mapping
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.balancer.sizes import ShardSize
-from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.membership.members import placement_of
+from makoredis.cluster.checkpoints.keepers import Keepers
 from makoredis.cluster.settings import NodeSettings
-from makoredis.cluster.shards import Shards
-from makoredis.cluster.state.keepers import Keepers
+from makoredis.cluster.topology.members import placement_of
+from makoredis.cluster.topology.shard_set import METADATA
+from makoredis.cluster.transactions.shards import Shards
 from makoredis.consensus.core import Status
 from makoredis.placement.model import Labels
 from makoredis.placement.reports import GroupReport, NodeReport

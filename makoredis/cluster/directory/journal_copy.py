@@ -16,7 +16,7 @@ from makoredis.data.effects.staging import AT_END
 from makoredis.data.encoding import encode_value
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.data.values import Array, Hash, List, Set, SortedSet, Stream
-from makoredis.txn.state.journal import ELEMENTS_PER_EFFECT, Journals
+from makoredis.txn.replica.journal import ELEMENTS_PER_EFFECT, Journals
 
 Collection = Hash | List | Set | SortedSet | Stream | Array
 STEP_SHARE = 8

@@ -14,7 +14,7 @@ from makoredis.base import console
 from makoredis.base.errors import Unreadable
 from makoredis.cluster.directory.journal_copy import Collection, JournalCopy
 from makoredis.cluster.group.replica import ShardReplica
-from makoredis.cluster.state.page_store import PageStore
+from makoredis.cluster.stored.page_store import PageStore
 from makoredis.data import paging, sizes, staging
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.moves import Name

@@ -4,10 +4,10 @@ from collections.abc import Callable
 from typing import Final
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.replica import Roster, ShardReplica
 from makoredis.cluster.net.messages import QuiescedGroup
-from makoredis.txn.messages import Watermark
+from makoredis.cluster.topology.shard_set import METADATA
+from makoredis.txn.watermark.messages import Watermark
 
 QUIESCED_LOOK_SECONDS: Final = 0.01
 """How often a node that has much to do looks at shards that had fallen silent."""

@@ -6,7 +6,7 @@ one before it has stopped, and a batch whose outcome is unknown is looked up the
 
 A batch is bounded by `BATCH_KEYS` and `BATCH_BYTES` (one key is always taken), so it locks little and not for long.
 Slots without keys go in one batch with those around them. A large value is with the other nodes before its batch begins
-(`makoredis.cluster.net.long_values`), so that others wait for neither locks nor logs while it is on its way. A large
+(`cluster.sending.long_values`), so that others wait for neither locks nor logs while it is on its way. A large
 collection is copied in steps before its batch (`large_keys`). A key that is more than an entry of
 the log may have, or cannot be read, stays where it is; all others go.
 
@@ -22,7 +22,7 @@ from makoredis.cluster.directory.large_keys import Receiver, Sender, Unmovable, 
 from makoredis.cluster.directory.slots import SlotMap
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
-from makoredis.cluster.net.long_values import Ahead, LongValues
+from makoredis.cluster.sending.long_values import Ahead, LongValues
 from makoredis.data import blocks, staging
 from makoredis.data.effects import Effect
 from makoredis.data.keyspace import Keyspace

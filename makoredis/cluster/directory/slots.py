@@ -11,7 +11,7 @@ Shards are numbered from 1, with gaps where one was removed (`shard_set`).
 from collections.abc import Iterable
 
 from makoredis.base.ids import SLOT_COUNT, ShardId
-from makoredis.cluster.directory.shard_set import ShardSet, first_set
+from makoredis.cluster.topology.shard_set import ShardSet, first_set
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import POSITION_MAX, Run, SlotTable
 

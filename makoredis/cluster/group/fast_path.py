@@ -15,7 +15,7 @@ from typing import Final
 from makoredis.base import console
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed, wire_decoder, wire_encode
-from makoredis.cluster.group.log_owner import LogOwner, Written, nothing
+from makoredis.cluster.log.log_owner import LogOwner, Written, nothing
 from makoredis.cluster.net.batch_messages import (
     BatchMessage,
     BatchRecorded,

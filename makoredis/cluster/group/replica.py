@@ -2,7 +2,7 @@
 participant that executes (`makoredis.txn.shard.participant`).
 
 While another node leads, what is chosen goes to the shard's replica in the node's snapshot
-(`makoredis.txn.state.follower`). A leadership takes that replica's place there, runs ahead of the snapshot on the same
+(`makoredis.txn.follower`). A leadership takes that replica's place there, runs ahead of the snapshot on the same
 keyspace, and in the end takes back what the snapshot does not show.
 """
 
@@ -16,14 +16,14 @@ from makoredis.base.clock import Skew
 from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.uptime import uptime_seconds
-from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.fast_path import FastReplica
-from makoredis.cluster.group.log_owner import ENTRY_TRANSACTIONS_WAIT, Disk, Host, LogOwner
 from makoredis.cluster.group.succession import Succession
-from makoredis.cluster.membership.members import set_version_of
+from makoredis.cluster.log.log_owner import ENTRY_TRANSACTIONS_WAIT, Disk, Host, LogOwner
 from makoredis.cluster.net.messages import PeerMessage
-from makoredis.cluster.state.loading import ShardLoader
-from makoredis.cluster.state.page_store import PageStore
+from makoredis.cluster.stored.loading import ShardLoader
+from makoredis.cluster.stored.page_store import PageStore
+from makoredis.cluster.topology.members import set_version_of
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.consensus.core import Outgoing, RoleChange
 from makoredis.consensus.messages import Message
 from makoredis.consensus.raft import Raft
@@ -34,13 +34,13 @@ from makoredis.data.keyspace import Database
 from makoredis.storage.log import ShardLog
 from makoredis.txn.encoding import encode_payload
 from makoredis.txn.entries import EntryPayload, TransactionRecord, decode_payload
+from makoredis.txn.follower import Snapshot
+from makoredis.txn.replica.replica import Replica
 from makoredis.txn.shard.output import Output, Turned
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.recovery import recover
 from makoredis.txn.shard.slot_migration import Program
 from makoredis.txn.shard.slot_routing import with_handovers
-from makoredis.txn.state.follower import Snapshot
-from makoredis.txn.state.replica import Replica
 
 HOLD_FACTOR: Final = 2
 """An entry waits for places to be fixed for so many times as long as that usually takes."""

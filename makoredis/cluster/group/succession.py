@@ -17,12 +17,12 @@ from collections.abc import Callable
 from math import inf
 
 from makoredis.base.ids import NodeId
-from makoredis.cluster.group.log_owner import LogOwner
+from makoredis.cluster.log.log_owner import LogOwner
 from makoredis.cluster.net.messages import LastPromise
 from makoredis.consensus.election import other_voters
 from makoredis.consensus.quorum import quorum_value
 from makoredis.consensus.reads import lease_ticks
-from makoredis.txn.state.replica import Replica
+from makoredis.txn.replica.replica import Replica
 
 CLOCK_RATE_MAX = 1.1
 """Of one node against another, as leases assume."""

@@ -1,9 +1,7 @@
 """Which cluster a node belongs to, and which data directory each member has (docs/adr/0110).
 
 `registry` computes the metadata group's record of directories, and `driver` takes a node from an empty directory to a
-member. `screening` refuses strangers and copies, and `addresses` chooses where a member is dialled.
-After a lost majority, `plan` chooses the replicas to continue from, and `recovery` is each survivor's part;
-`evidence` reads from its logs how far the lost replicas had come.
+member. `screening` refuses strangers and copies.
 `levels` keeps the cluster's active feature level, which travels in the same handshake.
 `changed_settings` handles a restart with another election timeout or more databases.
 """

@@ -18,14 +18,11 @@ from makoredis.base.errors import ClientError, Fatal, Retryable, StorageError
 from makoredis.base.ids import Index, NodeId
 from makoredis.base.levels import LEVEL_MIN
 from makoredis.base.record import changed
-from makoredis.cluster.directory.hosting import Hosting
-from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.hosting.driver import Hosting
 from makoredis.cluster.identity import registry
 from makoredis.cluster.identity.levels import Levels, old_peer_refusal
 from makoredis.cluster.identity.screening import Screening
 from makoredis.cluster.membership.driver import Membership
-from makoredis.cluster.membership.joining import Search
-from makoredis.cluster.membership.members import NEVER_STARTED, Directory, Notes, notes_of
 from makoredis.cluster.net.batch_messages import FastPathMessage
 from makoredis.cluster.net.messages import (
     Consensus,
@@ -37,8 +34,11 @@ from makoredis.cluster.net.messages import (
     SettingsNews,
     Standing,
 )
-from makoredis.cluster.net.outbox import Outbox
 from makoredis.cluster.net.transport import BACKOFF_SECONDS_MAX, Transport
+from makoredis.cluster.sending.outbox import Outbox
+from makoredis.cluster.topology.joining import Search
+from makoredis.cluster.topology.members import NEVER_STARTED, Directory, Notes, notes_of
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.consensus.quorum import has_quorum
 from makoredis.consensus.types import Configuration
 from makoredis.storage.store import Store

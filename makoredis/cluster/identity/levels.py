@@ -16,9 +16,9 @@ from makoredis.base.ids import NodeId
 from makoredis.base.levels import LEVEL_MIN, refusal_text
 from makoredis.base.record import changed, record
 from makoredis.cluster.membership.driver import Membership
-from makoredis.cluster.membership.members import notes_of, placement_of, with_notes
 from makoredis.cluster.net.messages import Hello, Refusal, Standing
-from makoredis.cluster.net.outbox import Outbox
+from makoredis.cluster.sending.outbox import Outbox
+from makoredis.cluster.topology.members import notes_of, placement_of, with_notes
 from makoredis.consensus.types import Configuration
 from makoredis.storage.store import Store
 from makoredis.version import PREVIOUS_VERSION, VERSION

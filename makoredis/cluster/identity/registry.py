@@ -8,8 +8,9 @@ from collections.abc import Mapping
 
 from makoredis.base.ids import NodeId
 from makoredis.base.record import changed
-from makoredis.cluster.membership.joining import repairing
-from makoredis.cluster.membership.members import (
+from makoredis.cluster.net.messages import Hello, Standing
+from makoredis.cluster.topology.joining import repairing
+from makoredis.cluster.topology.members import (
     NEVER_STARTED,
     UNRECORDED,
     Address,
@@ -22,7 +23,6 @@ from makoredis.cluster.membership.members import (
     with_notes,
     without_repair,
 )
-from makoredis.cluster.net.messages import Hello, Standing
 from makoredis.consensus.types import Configuration
 from makoredis.placement.model import Repair
 

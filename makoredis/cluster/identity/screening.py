@@ -5,10 +5,10 @@ from enum import Enum, auto
 
 from makoredis.base.addresses import address_text
 from makoredis.base.ids import NodeId
-from makoredis.cluster.membership.members import UNRECORDED, Directory
 from makoredis.cluster.net.inbound import Callers
 from makoredis.cluster.net.messages import Credentials, Hello, Refusal, Standing
 from makoredis.cluster.settings import NodeSettings
+from makoredis.cluster.topology.members import UNRECORDED, Directory
 
 LIVE_SECONDS = 3.0
 """A running node is never silent for so long, even while its groups are quiesced."""

@@ -1,6 +1,6 @@
-"""The nodes of the cluster.
+"""Adds and removes the nodes and shards of a cluster.
 
-`members` computes configurations, and `driver` takes the groups there. `connectivity` moves leaders off a cut link,
-and off a node that `slowness` finds slow.
-`joining` adds a node that asks for it, and `growth` lets a standalone node accept one.
+* `driver` takes the groups to their wanted members, and `resizing` to the wanted shards.
+* `connectivity` moves leaders off a cut link, and off a node that `slowness` finds slow.
+* `addresses` chooses where a member is dialled.
 """

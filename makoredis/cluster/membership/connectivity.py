@@ -25,15 +25,15 @@ from math import inf
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed
-from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.full_disk import Successors
+from makoredis.cluster.group.full_disk import Successors
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.membership.driver import Membership, successors, try_transfer
-from makoredis.cluster.membership.members import wanted_voters
 from makoredis.cluster.membership.slowness import Slowness
 from makoredis.cluster.net.messages import Links, PeerMessage, StopState
-from makoredis.cluster.reports import group_name
 from makoredis.cluster.settings import NodeSettings
+from makoredis.cluster.topology.members import wanted_voters
+from makoredis.cluster.topology.reports import group_name
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.consensus.quorum import has_quorum
 from makoredis.consensus.types import Configuration
 from makoredis.placement.reports import NodeReport

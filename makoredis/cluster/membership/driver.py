@@ -14,10 +14,11 @@ from contextlib import suppress
 
 from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import Index, NodeId, ShardId
-from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.replica import ShardReplica
-from makoredis.cluster.identity.addresses import AddressBook
-from makoredis.cluster.membership.members import (
+from makoredis.cluster.membership.addresses import AddressBook
+from makoredis.cluster.net.messages import Followed
+from makoredis.cluster.settings import NodeSettings
+from makoredis.cluster.topology.members import (
     Address,
     completed,
     following,
@@ -31,9 +32,8 @@ from makoredis.cluster.membership.members import (
     step_to_goal,
     wanted_voters,
 )
-from makoredis.cluster.net.messages import Followed
-from makoredis.cluster.settings import NodeSettings
-from makoredis.cluster.shards import Shards
+from makoredis.cluster.topology.shard_set import METADATA
+from makoredis.cluster.transactions.shards import Shards
 from makoredis.consensus.core import Status
 from makoredis.consensus.types import Configuration
 

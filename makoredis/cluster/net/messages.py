@@ -9,17 +9,17 @@ from enum import IntEnum
 
 from makoredis.base.ids import Index, Term
 from makoredis.base.record import Wire, field, wire_decoder, wire_encode
-from makoredis.cluster.directory.shard_set import ShardSet
-from makoredis.cluster.membership.members import Directory
+from makoredis.cluster.log.hold import Hold
 from makoredis.cluster.net.batch_messages import BatchMessage
 from makoredis.cluster.net.chunked_stream import LONG_BEGINS
 from makoredis.cluster.net.feed_messages import FeedMessage
 from makoredis.cluster.net.verify_messages import VerifyMessage
-from makoredis.cluster.state.log_retention import Hold
+from makoredis.cluster.topology.members import Directory
+from makoredis.cluster.topology.shard_set import ShardSet
 from makoredis.consensus.messages import AppendRequest, encode_message
 from makoredis.consensus.types import Entry
 from makoredis.placement.reports import NodeReport
-from makoredis.txn.messages import Watermark
+from makoredis.txn.watermark.messages import Watermark
 
 PROTOCOL_VERSION = 10
 """Nodes with another one refuse each other. `tests/golden/formats` knows what it stands for."""
@@ -328,7 +328,7 @@ class Advance(Wire, tag=41):
 
 
 class Interest(Wire, tag=140):
-    """The sender has clients that wait for what is committed (`cluster.watermark.freshness`)."""
+    """The sender has clients that wait for what is committed (`cluster.transactions.freshness`)."""
 
     milliseconds: int
     """For so long, unless it says so again."""
@@ -356,7 +356,7 @@ class Holds(Wire, tag=131):
 
 
 class AskReplicas(Wire, tag=42):
-    """For a shard's leader: how many replicas beside it have its log up to here (`cluster.watermark.replicated`)?"""
+    """For a shard's leader: how many replicas beside it have its log up to here (`cluster.transactions.replicated`)?"""
 
     shard: int
     number: int
@@ -388,7 +388,7 @@ class ReadFloor(Wire, tag=173):
 
 
 class ShardSummary(Wire):
-    """A shard as its leader has it (`cluster.directory.summaries`)."""
+    """A shard as its leader has it (`cluster.hosting.summaries`)."""
 
     shard: int
     term: int
@@ -410,7 +410,7 @@ class Summaries(Wire, tag=64):
 
 
 class CloseSessions(Wire, tag=44):
-    """For a shard's leader: sessions of the sender, or of an earlier process of it, are gone (`cluster.sessions`)."""
+    """For a shard's leader: sessions of the sender, or of an earlier process of it, are gone."""
 
     shard: int
     term: int
@@ -431,7 +431,7 @@ class SessionsClosed(Wire, tag=45):
 
 
 class ShardSetNews(Wire, tag=60):
-    """The sender's shard set. A node that has a newer one answers with that (`cluster.directory.resizing`)."""
+    """The sender's shard set. A node that has a newer one answers with that (`cluster.membership.resizing`)."""
 
     known: ShardSet
     proposed: ShardSet | None = None
@@ -439,7 +439,7 @@ class ShardSetNews(Wire, tag=60):
 
 
 class ReleaseRequest(Wire, tag=61):
-    """For a shard's leader: the sender wants to destroy its replica (`cluster.directory.hosting`)."""
+    """For a shard's leader: the sender wants to destroy its replica (`cluster.hosting.driver`)."""
 
     shard: int
 
@@ -454,7 +454,7 @@ class Released(Wire, tag=62):
 
 
 class OwnedSlots(Wire, tag=63):
-    """From a shard's leader: its slots (`cluster.directory.slot_gossip`)."""
+    """From a shard's leader: its slots (`cluster.hosting.slot_gossip`)."""
 
     runs: list[tuple[int, int, int]]
 

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
 from makoredis.base.record import changed
-from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.jobs import Job, Steps
 from makoredis.cluster.net.verify_messages import (
@@ -25,6 +24,7 @@ from makoredis.cluster.net.verify_messages import (
     Suspects,
     VerifyMessage,
 )
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.cluster.verify.comparison import DIFFERENCES_MAX, Comparison
 from makoredis.cluster.verify.findings import is_outvoted, merged
 from makoredis.cluster.verify.repair import is_too_large, repair

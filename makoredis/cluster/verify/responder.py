@@ -9,20 +9,20 @@ from makoredis.base import console
 from makoredis.base.errors import StorageError, Unreadable
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed
-from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.checkpoints.keepers import Keepers
 from makoredis.cluster.jobs import WAIT, Steps, Wait
 from makoredis.cluster.net.verify_messages import Cursor, DigestRequest, DigestResponse, Name
-from makoredis.cluster.shards import Shards
-from makoredis.cluster.state.keepers import Keepers
+from makoredis.cluster.topology.shard_set import METADATA
+from makoredis.cluster.transactions.shards import Shards
 from makoredis.cluster.verify.listing import IN_LOG, IN_MEMORY, IN_ROWS, IN_RUN, next_names
 from makoredis.cluster.verify.stored import Outdated, StoredReplica
 from makoredis.data.blocks import cut
 from makoredis.data.digest import total
 from makoredis.data.run_digest import UNKNOWN, digest_of
 from makoredis.data.slot_table import position_of
-from makoredis.txn.state.follower import Local
-from makoredis.txn.state.replica import Replica
-from makoredis.txn.state.samples import RunSample, Sample, Sampler
+from makoredis.txn.follower import Local
+from makoredis.txn.replica.replica import Replica
+from makoredis.txn.replica.samples import RunSample, Sample, Sampler
 
 PATIENCE_SECONDS = 5.0
 """A request is given up if the replica has not reached its timestamps by then, and so is an unused stored replica."""

@@ -18,8 +18,8 @@ from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed, wire_decoder, wire_encode
 from makoredis.cluster.balancer.repairs import OUTVOTED
-from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.net.verify_messages import Finding, Findings, Name, Suspects, VerifyMessage
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.cluster.verify import findings as rules
 from makoredis.cluster.verify.comparison import DIFFERENCES_MAX
 from makoredis.cluster.verify.repair import keep_values

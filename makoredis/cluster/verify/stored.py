@@ -8,11 +8,11 @@ from collections.abc import Generator, Iterator
 
 from makoredis.base.ids import Index, Slot
 from makoredis.base.record import changed
+from makoredis.cluster.checkpoints.checkpointer import ShardCheckpointer
 from makoredis.cluster.net.verify_messages import Cursor, Name
-from makoredis.cluster.state.checkpointer import ShardCheckpointer
-from makoredis.cluster.state.cold_rows import ColdReads
-from makoredis.cluster.state.loading import ShardLoader
-from makoredis.cluster.state.page_store import PageStore
+from makoredis.cluster.stored.cold_rows import ColdReads
+from makoredis.cluster.stored.loading import ShardLoader
+from makoredis.cluster.stored.page_store import PageStore
 from makoredis.cluster.verify.listing import NAMES_PER_STEP
 from makoredis.cluster.verify.stored_runs import StoredRuns
 from makoredis.consensus.types import EntryKind
@@ -27,7 +27,7 @@ from makoredis.storage.log import read_entries
 from makoredis.storage.state import StateTable
 from makoredis.storage.without_ranges import WithoutRanges
 from makoredis.txn.entries import TransactionRecord, decode_payload
-from makoredis.txn.state.samples import RunSample, Sample, Sampler
+from makoredis.txn.replica.samples import RunSample, Sample, Sampler
 
 READ_BYTES = 16 << 10
 """One step reads about this much of the log."""

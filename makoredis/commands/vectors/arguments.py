@@ -8,7 +8,7 @@ from makoredis.commands.arguments import double, ranged
 from makoredis.data.values.vector_set import DIMENSION_MAX, VectorSet
 
 if TYPE_CHECKING:
-    from makoredis.data.vectors import Floats
+    from makoredis.data.values.vectors import Floats
 
 INVALID_VECTOR: Final = ClientError("ERR invalid vector specification")
 _PLAIN_DIGITS: Final = b"0123456789.,-+eE"
@@ -20,7 +20,7 @@ def parse_vector(words: Sequence[bytes]) -> tuple["Floats", int]:
 
     Raises: ClientError, also where a component is infinite as a float of 32 bits.
     """
-    from makoredis.data import vectors  # brings numpy
+    from makoredis.data.values import vectors  # brings numpy
 
     kind = words[0].upper()
     if kind == b"FP32" and len(words) > 1 and words[1] and not len(words[1]) % 4:
@@ -52,7 +52,7 @@ def fitted(vector: "Floats", value: VectorSet) -> "Floats":
 
     Raises: ClientError when it has another dimension than the set takes.
     """
-    from makoredis.data import vectors
+    from makoredis.data.values import vectors
 
     form = value.form
     if form.input_dimension and len(vector) != form.input_dimension:

@@ -1,4 +1,4 @@
-"""DUMP of a vector set, whose graph takes long to build (`data.vector_graph`).
+"""DUMP of a vector set, whose graph takes long to build (`data.values.vector_graph`).
 
 The payload of a large set is made in steps after the command has returned, as a long range is read.
 """
@@ -9,7 +9,7 @@ from makoredis.base.errors import ClientError
 from makoredis.commands.long_ranges import PIECE_BYTES, Cursor, LongString
 from makoredis.data.access import Access
 from makoredis.data.rdb.payload import dump, dump_in_steps
-from makoredis.data.rdb.writer import Writer
+from makoredis.data.rdb_io.writer import Writer
 from makoredis.data.values.vector_set import VectorSet, with_links
 
 AT_ONCE_MAX = 200

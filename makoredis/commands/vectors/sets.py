@@ -63,7 +63,7 @@ def _parse_options(words: tuple[bytes, ...]) -> _Options:
 
 @command("VADD", "Adds an element to a vector set, or updates its vector.")
 def vadd(access: Access, key: bytes, *rest: bytes) -> Reply:
-    from makoredis.data import vectors  # brings numpy
+    from makoredis.data.values import vectors  # brings numpy
 
     dimension = 0
     if rest[0].upper() == b"REDUCE":
@@ -159,7 +159,7 @@ def vemb(access: Access, key: bytes, element: bytes, *options: bytes) -> Reply:
     if value is None or row is None:
         return None
     if not options:
-        from makoredis.data import vectors  # brings numpy
+        from makoredis.data.values import vectors  # brings numpy
 
         return [Double(component) for component in vectors.restored(value, row).tolist()]
     vector, quantization = value.vector(row), value.form.quantization

@@ -1,6 +1,6 @@
 """VSIM and VLINKS: the elements of a vector set whose vectors are the most similar to another one.
 
-Every search goes over all vectors and finds exactly the nearest (`makoredis.data.vectors`), so `EF` and `NOTHREAD`
+Every search goes over all vectors and finds exactly the nearest (`data.values.vectors`), so `EF` and `NOTHREAD`
 change nothing. A `FILTER` is tried on the nearest elements until enough of them match, with `TRUTH` on all.
 """
 
@@ -20,7 +20,7 @@ from makoredis.data.values.vector_set import Vector, VectorSet
 from resp.replies import Double, Map, Reply
 
 if TYPE_CHECKING:
-    from makoredis.data.vectors import Floats
+    from makoredis.data.values.vectors import Floats
 
 _COUNT_DEFAULT: Final = 10
 _EFFORT_PER_RESULT: Final = 100
@@ -77,7 +77,7 @@ def _parse_search(words: tuple[bytes, ...]) -> _Search:
 
 @command("VSIM", "Returns the elements that are the most similar to a vector or an element.")
 def vsim(access: Access, key: bytes, *rest: bytes) -> Reply:
-    from makoredis.data import vectors  # brings numpy
+    from makoredis.data.values import vectors  # brings numpy
 
     value = get(access, key, VectorSet)
     if value is None:
@@ -88,7 +88,7 @@ def vsim(access: Access, key: bytes, *rest: bytes) -> Reply:
 
 def _parse_request(value: VectorSet, rest: tuple[bytes, ...]) -> tuple[Vector, _Search]:
     """What VSIM looks for in a vector set, from behind the key."""
-    from makoredis.data import vectors
+    from makoredis.data.values import vectors
 
     if rest[0].upper() == b"ELE":
         row = value.rows.get(rest[1])
@@ -104,7 +104,7 @@ def _parse_request(value: VectorSet, rest: tuple[bytes, ...]) -> tuple[Vector, _
 
 def _nearest(access: Access, value: VectorSet, distances: "Floats", search: _Search) -> list[Found]:
     """The rows that are wanted, the most similar first."""
-    from makoredis.data import vectors
+    from makoredis.data.values import vectors
 
     tried = search.count
     if search.filter is not None:
@@ -144,7 +144,7 @@ def vlinks(access: Access, key: bytes, element: bytes, *options: bytes) -> Reply
     row = None if value is None else value.rows.get(element)
     if value is None or row is None:
         return None
-    from makoredis.data import vectors
+    from makoredis.data.values import vectors
 
     search = _Search(value.form.links + 1, _DISTANCE_MAX, None, 0, frozenset())
     distances = vectors.distances(value, value.vector(row))

@@ -19,8 +19,8 @@ from makoredis.base.record import changed, record, wire_encode
 from makoredis.base.uptime import monotonic, uptime_seconds
 from makoredis.client.cluster import DENIALS, REFUSALS, first_of, retried
 from makoredis.client.wire import Address, Failed, Refused, code_of
-from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.state.log_retention import Hold
+from makoredis.cluster.log.hold import Hold
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.copying.archive.archive import REPORT_SECONDS, Archive, Stopped, report
 from makoredis.copying.archive.clock import Reading, elapsed_us, is_credible, moment_of, with_reading
 from makoredis.copying.archive.follower import Fetched, Follower, Gap, first_cursor, hold_at

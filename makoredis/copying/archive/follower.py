@@ -12,8 +12,8 @@ from functools import partial
 from makoredis.base.record import record
 from makoredis.base.uptime import monotonic
 from makoredis.client.wire import Refused
-from makoredis.cluster.directory.shard_set import METADATA, ShardSet
-from makoredis.cluster.state.log_retention import Hold
+from makoredis.cluster.log.hold import Hold
+from makoredis.cluster.topology.shard_set import METADATA, ShardSet
 from makoredis.copying.archive.format import Cursor, Flush, Position, Segment
 from makoredis.copying.archive.nodes import Answers, Link, is_complete, newest_set
 from makoredis.data.effects import FlushDatabase

@@ -2,7 +2,7 @@
 
     manifest                  replaced conditionally, after the objects that it names are written
     manifest.copy             the same bytes, written next; no other object is ever replaced
-    full/RUN-NUMBER-PIECE     a full backup (`cluster.state.backup`), in pieces
+    full/RUN-NUMBER-PIECE     a full backup (`cluster.checkpoints.backup`), in pieces
     log/RUN-NUMBER            a segment: the entries that all groups have committed since the one before
 
 A *run* is one archiver process. Its number is in the names, so a process that has lost the archive cannot overwrite

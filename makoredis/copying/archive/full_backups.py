@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from makoredis.base.uptime import monotonic
 from makoredis.client.wire import Address, Failed, Refused, Wire
-from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.copying.archive.archive import Archive, Stopped
 from makoredis.copying.archive.format import FullBackup, Manifest, Position, piece_name
 from makoredis.copying.archive.nodes import describe

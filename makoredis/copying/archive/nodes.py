@@ -12,7 +12,7 @@ from makoredis.base.record import changed, wire_decoder, wire_encode
 from makoredis.base.uptime import monotonic
 from makoredis.client.cluster import ClusterClient, member_addresses
 from makoredis.client.wire import Address, Refused, Wire
-from makoredis.cluster.directory.shard_set import METADATA, ShardSet
+from makoredis.cluster.topology.shard_set import METADATA, ShardSet
 from makoredis.copying.archive.archive import REPORT_SECONDS, report
 from makoredis.server.transfer.archives import Description, Entries, HoldRequest, ReadRequest
 

@@ -10,7 +10,7 @@ from typing import IO
 
 from makoredis.base.record import wire_encode
 from makoredis.client.wire import Failed
-from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.copying.archive.archive import Archive, report
 from makoredis.copying.archive.format import FullBackup, Manifest, decode_segment
 from makoredis.copying.archive.moments import moment_text
@@ -49,7 +49,7 @@ def apply_again(definitions: Keyspace, effects: Iterable[Effect]) -> None:
         effect.apply(definitions)
 
 
-class Replay:
+class ArchivedMoment:
     """The state of an archive at one moment. After `download`, `backup` has its keys."""
 
     def __init__(self, file: IO[bytes], spool: Spool, ts: int, advance: Callable[[int], None]) -> None:

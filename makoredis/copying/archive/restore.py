@@ -17,7 +17,7 @@ from makoredis.copying.archive.archive import Archive
 from makoredis.copying.archive.clock import moment_of, timestamp_of
 from makoredis.copying.archive.format import FullBackup, Manifest
 from makoredis.copying.archive.moments import LATEST, moment_text
-from makoredis.copying.archive.replay import Replay
+from makoredis.copying.archive.replay import ArchivedMoment
 from makoredis.copying.archive.sealing import Damaged
 from makoredis.copying.loader.backup_file import BackupFile
 from makoredis.copying.loader.load import ending_with
@@ -93,7 +93,7 @@ def _prepare(
     phases, backup = _Phases(), manifest.backup_for(ts)
     assert backup is not None
     file, log = temporary_file(), Spool()
-    replay = Replay(file, log, ts, phases.advance)
+    replay = ArchivedMoment(file, log, ts, phases.advance)
     try:
         later = [each.log_bytes_before for each in manifest.backups if each.ts > backup.ts]
         log_bytes = min(later, default=manifest.log_bytes) - backup.log_bytes_before

@@ -23,7 +23,7 @@ from makoredis.base.record import changed, record
 from makoredis.base.uptime import monotonic
 from makoredis.client.cluster import REFUSALS, first_of
 from makoredis.client.wire import Address, Failed, Refused, Wire, code_of
-from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.commands.glob import matcher
 from makoredis.copying.archive.archive import Stopped
 from makoredis.copying.archive.follower import Follower, Gap, first_cursor, hold_at

@@ -18,7 +18,7 @@ from makoredis.data.effects import Effect, Published
 from makoredis.data.effects.databases import EVERY_DATABASE
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord
-from makoredis.txn.state.stragglers import vector_of_record
+from makoredis.txn.replica.stragglers import vector_of_record
 from makoredis.txn.watermark.tracker import Knowledge
 
 Item = tuple[int, dict[int, list[Effect]]]

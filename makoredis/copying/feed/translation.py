@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import groupby
 from typing import Any
 
-from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.copying.feed import core_types, module_types
 from makoredis.copying.feed.core_types import Command
 from makoredis.copying.feed.timeline import MESSAGES

@@ -19,7 +19,7 @@ from resp.parser import Request
 
 if TYPE_CHECKING:
     from makoredis.copying.from_redis.rdb_import import Contents
-    from makoredis.copying.from_redis.replay import Replay
+    from makoredis.copying.from_redis.replay import HistoryWriter
 
 _BASE, _INCREMENT, _HISTORY = b"b", b"i", b"h"
 _COMMENT = b"#"
@@ -68,9 +68,10 @@ def replay_parts(
 
     Raises: Failed, Refused, OSError.
     """
-    from makoredis.copying.from_redis.replay import Replay  # every start imports this module, and few need the loader
+    # Every start imports this module, and few need the loader.
+    from makoredis.copying.from_redis.replay import HistoryWriter
 
-    replay, base = Replay(address, "Redis"), None
+    replay, base = HistoryWriter(address, "Redis"), None
     for part in parts:
         start = 0
         if begins_as_rdb(part):
@@ -85,7 +86,7 @@ def replay_parts(
     return base, replay.writes
 
 
-def replay_commands(replay: "Replay", path: Path, start: int, renamed: Mapping[str, str]) -> bool:
+def replay_commands(replay: "HistoryWriter", path: Path, start: int, renamed: Mapping[str, str]) -> bool:
     """Applies the commands from a position on. Returns whether the file ends with a whole command or transaction.
 
     Args:

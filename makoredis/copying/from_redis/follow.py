@@ -22,7 +22,7 @@ from makoredis.client.wire import READ_BYTES, Address, Failed, Refused, Wire, pl
 from makoredis.copying.cutover.sentinels import HELLO_CHANNEL, Sentinels, refuse_if_watched, watched
 from makoredis.copying.cutover.steps import Cutover
 from makoredis.copying.cutover.users import user_commands
-from makoredis.copying.from_redis.replay import Replay, history_parser
+from makoredis.copying.from_redis.replay import HistoryWriter, history_parser
 from makoredis.copying.from_redis.replica_feed import ReplicaFeed, ReplicaLink
 from makoredis.copying.from_redis.scope import only_keys
 from makoredis.copying.from_redis.takeover import Claim, Superseded
@@ -57,7 +57,7 @@ class Follower:
         self._source = source
         self._keys = folder / "keys.rdb"
         self._feed = ReplicaFeed(source, folder)
-        self._replay = Replay(target, self._name)
+        self._replay = HistoryWriter(target, self._name)
         self._claim = Claim(self._replay.target, source, restart_seconds, lambda: self._feed.is_linked)
         self._replay.claim = self._claim
         self._parser = history_parser()

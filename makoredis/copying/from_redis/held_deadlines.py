@@ -24,10 +24,10 @@ from makoredis.client.wire import BATCH_KEYS, Failed, Words, plain
 from makoredis.copying.loader.requests import field_deadlines
 from makoredis.copying.loader.target import Target
 from makoredis.data.config import DataConfig
-from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.file import Entry
 from makoredis.data.rdb.payload import dump, is_intact, restore
 from makoredis.data.rdb.types import HASH_LISTPACK_DEADLINES, VALKEY_HASH_DEADLINES
+from makoredis.data.rdb_io.errors import BadFormat
 from makoredis.data.values import Hash, Value
 from makoredis.server.state.takeovers import HELD_BEFORE_MS, SHIFT_MS, released
 from resp.parser import Request

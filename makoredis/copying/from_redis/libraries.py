@@ -4,8 +4,8 @@ from makoredis.client.wire import Failed, shown
 from makoredis.copying.from_redis.export import libraries_of
 from makoredis.copying.from_redis.rdb_import import library_name
 from makoredis.copying.loader.target import Target
-from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.payload import restore_libraries
+from makoredis.data.rdb_io.errors import BadFormat
 from resp.parser import Request
 
 _REMEDY = "give all sources the same version of it"

@@ -15,8 +15,8 @@ import trio
 
 from makoredis.base.loop_clock import UptimeClock
 from makoredis.client.wire import Address
+from makoredis.cluster.log.budget import UNLIMITED
 from makoredis.cluster.settings import NodeSettings
-from makoredis.cluster.state.budget import UNLIMITED
 from makoredis.data.values.cuckoo_filter import SUB_FILTERS_MAX
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import PARAMETERS, ParameterTable

@@ -19,8 +19,8 @@ from makoredis.copying.from_redis.export import libraries_of
 from makoredis.copying.loader.copy_mark import CopyMark, is_empty
 from makoredis.copying.loader.load import Existing, Load, ending_with
 from makoredis.copying.loader.target import Target, as_dict
-from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.file import Entry, FileFacts, Library, Section, read_file
+from makoredis.data.rdb_io.errors import BadFormat
 from makoredis.search.rdb.decode import read_section
 from makoredis.server.transfer.standby_position import POSITION_KEY
 

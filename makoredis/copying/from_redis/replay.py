@@ -41,7 +41,7 @@ def history_parser() -> RequestParser:
     return RequestParser(RequestLimits(bulk_bytes_max=UNLIMITED, query_buffer_bytes_max=UNLIMITED))
 
 
-class Replay:
+class HistoryWriter:
     """One history, one server. `load` and `apply` in the history's order, then `finish`."""
 
     def __init__(self, target: Address, source_name: str) -> None:

@@ -16,9 +16,9 @@ from makoredis.copying.from_redis.export import libraries_of
 from makoredis.copying.from_redis.rdb_import import batches_of
 from makoredis.copying.loader.requests import field_deadlines
 from makoredis.data.config import DataConfig
-from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.file import Entry, FileFacts, Library
 from makoredis.data.rdb.payload import dump, restore
+from makoredis.data.rdb_io.errors import BadFormat
 from makoredis.data.values import Array, Hash, List, Set, SortedSet, Stream, Value
 from makoredis.server.state.takeovers import released
 from resp.replies import Error, Reply

@@ -1,6 +1,6 @@
 """Reads a backup back, from a file, a node or an archive, a few keys at a time.
 
-`makoredis.cluster.state.backup` describes the file. Nothing of a file is used before its checksum is verified.
+`makoredis.cluster.checkpoints.backup` describes the file. Nothing of a file is used before its checksum is verified.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -15,9 +15,9 @@ import msgspec
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import wire_decoder
 from makoredis.client.wire import shown
-from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.state.backup import FORMAT_VERSION, MAGIC, NUMBER, BackupHead
-from makoredis.cluster.state.frames import HEADER_BYTES, FrameKind, read_frames
+from makoredis.cluster.checkpoints.backup import FORMAT_VERSION, MAGIC, NUMBER, BackupHead
+from makoredis.cluster.checkpoints.frames import HEADER_BYTES, FrameKind, read_frames
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.copying.loader.bulk import Item
 from makoredis.copying.loader.replay import Group0Replay, Piece, Reading, ShardReplay
 from makoredis.copying.spool import Spool

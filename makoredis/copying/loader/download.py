@@ -10,7 +10,7 @@ from makoredis.client.cluster import TRANSIENT, retried
 from makoredis.client.node_client import notice, seconds_left
 from makoredis.client.progress import Progress
 from makoredis.client.wire import NoReply, Outcome, Refused, Wire, Words, plain
-from makoredis.cluster.full_disk import FILES_DELETED_TEXT
+from makoredis.cluster.group.full_disk import FILES_DELETED_TEXT
 
 PIECE_SECONDS_MIN = 10.0
 """A node that hands out a backup has so long for each piece, however impatient whoever wants it is."""

@@ -19,8 +19,8 @@ from zlib import crc32
 from makoredis.base.ids import Slot
 from makoredis.base.marks import rare_branch
 from makoredis.base.record import changed, wire_decoder, wire_encode
-from makoredis.cluster.state.backup import NUMBER, BackupHead
-from makoredis.cluster.state.loading import ShardLoader
+from makoredis.cluster.checkpoints.backup import NUMBER, BackupHead
+from makoredis.cluster.stored.loading import ShardLoader
 from makoredis.copying.loader.bulk import Item, bulk_of, items_of
 from makoredis.copying.spool import Section, Spool
 from makoredis.data import blocks
@@ -33,8 +33,8 @@ from makoredis.data.stored_ids import StoredIds
 from makoredis.storage.blocks import BLOCK, head_of
 from makoredis.storage.state import NEXT_PART, Row, decode_row
 from makoredis.txn.entries import TransactionRecord, decode_payload
-from makoredis.txn.state.checkpoint import decode_checkpoint, tell_known
-from makoredis.txn.state.rows import BlockTimes, apply_unless_included
+from makoredis.txn.replica.checkpoint import decode_checkpoint, tell_known
+from makoredis.txn.replica.rows import BlockTimes, apply_unless_included
 from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.upgrade import format2
 
@@ -241,7 +241,7 @@ class Group0Replay(ShardReplay):
         return ((number, index, effect) for number, (index, effect) in enumerate(effects))
 
     def _replayed(self, rows: Iterable[Row], steps: Iterable[Step]) -> Keyspace:
-        replay = format2.Replay(Keyspace(self._databases), self._checkpoint_index, self._state)
+        replay = format2.Format2Loader(Keyspace(self._databases), self._checkpoint_index, self._state)
         for row in rows:
             replay.put(row)
         for _, index, effect in steps:

@@ -8,10 +8,10 @@ import math
 from collections.abc import Iterator
 from decimal import Decimal
 
-from makoredis.data.rdb.errors import BadFormat, EmptyCollection
 from makoredis.data.rdb.grisu import digits_of
-from makoredis.data.rdb.reader import Reader
-from makoredis.data.rdb.writer import Writer
+from makoredis.data.rdb_io.errors import BadFormat, EmptyCollection
+from makoredis.data.rdb_io.reader import Reader
+from makoredis.data.rdb_io.writer import Writer
 from makoredis.data.values.array import INDEX_MAX, Array
 from resp.numbers import format_double
 

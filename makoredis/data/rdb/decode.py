@@ -10,10 +10,10 @@ from makoredis.data.deadlines import FIELD_DEADLINE_MAX
 from makoredis.data.rdb import listpack, types
 from makoredis.data.rdb.arrays import read_array
 from makoredis.data.rdb.decode_stream import read_stream
-from makoredis.data.rdb.errors import BadFormat, EmptyCollection
-from makoredis.data.rdb.module import read_module
+from makoredis.data.rdb.module_values import read_module
 from makoredis.data.rdb.old_packs import decode_intset, decode_ziplist, decode_zipmap
-from makoredis.data.rdb.reader import Reader
+from makoredis.data.rdb_io.errors import BadFormat, EmptyCollection
+from makoredis.data.rdb_io.reader import Reader
 from makoredis.data.values import Hash, List, Set, SortedSet, Value
 from resp.numbers import integer_text
 

@@ -10,9 +10,9 @@ from itertools import chain
 
 from makoredis.data.listpack import integer_bytes
 from makoredis.data.rdb import listpack
-from makoredis.data.rdb.errors import BadFormat
-from makoredis.data.rdb.reader import Reader
 from makoredis.data.rdb.types import STREAM_DELETED, STREAM_SAME_FIELDS
+from makoredis.data.rdb_io.errors import BadFormat
+from makoredis.data.rdb_io.reader import Reader
 from makoredis.data.values.stream import SEQUENCE_BITS, SEQUENCE_MAX, Stream, StreamId, stream_id
 from makoredis.data.values.stream_group import NEVER_ACTIVE, UNKNOWN_READ, Consumer, Group, Pending, released
 from makoredis.data.values.stream_node import Node

@@ -7,9 +7,9 @@ from makoredis.data.config import DataConfig
 from makoredis.data.rdb import listpack, types
 from makoredis.data.rdb.arrays import write_array
 from makoredis.data.rdb.encode_stream import stream_type, write_stream
-from makoredis.data.rdb.module import write_module
+from makoredis.data.rdb.module_values import write_module
 from makoredis.data.rdb.old_packs import encode_intset
-from makoredis.data.rdb.writer import Writer
+from makoredis.data.rdb_io.writer import Writer
 from makoredis.data.values import Array, Hash, List, ModuleValue, Set, SortedSet, Stream, Value
 
 _INTEGER_SCORE_MAX = 2.0**62

@@ -9,7 +9,7 @@ from operator import itemgetter
 
 from makoredis.data.rdb import listpack
 from makoredis.data.rdb.types import STREAM_2, STREAM_5, STREAM_SAME_FIELDS
-from makoredis.data.rdb.writer import Writer
+from makoredis.data.rdb_io.writer import Writer
 from makoredis.data.values.stream import SEQUENCE_BITS, SEQUENCE_MAX, Stream, StreamId
 from makoredis.data.values.stream_group import Group
 from makoredis.data.values.stream_node import Node

@@ -12,14 +12,14 @@ from typing import Any, Protocol
 from makoredis.base.record import record
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb import types
-from makoredis.data.rdb.crc64 import crc64
 from makoredis.data.rdb.decode import read_value
 from makoredis.data.rdb.encode import type_of, write_value
-from makoredis.data.rdb.errors import EmptyCollection
-from makoredis.data.rdb.module import ModuleReader, ModuleWriter, read_type, skip_content, write_content
 from makoredis.data.rdb.payload import FOOTER_BYTES
-from makoredis.data.rdb.reader import BinarySource, Reader
-from makoredis.data.rdb.writer import Writer
+from makoredis.data.rdb_io.crc64 import crc64
+from makoredis.data.rdb_io.errors import EmptyCollection
+from makoredis.data.rdb_io.module import ModuleReader, ModuleWriter, read_type, skip_content, write_content
+from makoredis.data.rdb_io.reader import BinarySource, Reader
+from makoredis.data.rdb_io.writer import Writer
 from makoredis.data.values import Value
 
 _MAGIC = b"REDIS"

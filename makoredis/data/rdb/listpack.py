@@ -12,8 +12,8 @@ from struct import Struct
 from typing import Final
 
 from makoredis.data.listpack import exceeds_limit, trailer_bytes
-from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.types import QUICKLIST_PACKED, QUICKLIST_PLAIN
+from makoredis.data.rdb_io.errors import BadFormat
 from makoredis.data.values.packed import BYTE, integer_of
 from resp.numbers import integer_text
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from operator import ge
 from struct import Struct
 
-from makoredis.data.rdb.errors import BadFormat
+from makoredis.data.rdb_io.errors import BadFormat
 
 _ZIPLIST_HEADER = Struct("<IIH")
 _ZIPLIST_END = 0xFF

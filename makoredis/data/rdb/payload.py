@@ -6,13 +6,13 @@ from io import BytesIO
 
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb import types
-from makoredis.data.rdb.crc64 import crc64
 from makoredis.data.rdb.decode import read_value
 from makoredis.data.rdb.encode import type_of, write_value
-from makoredis.data.rdb.errors import BadFormat
-from makoredis.data.rdb.module import ModuleWriter, write_end, write_type
-from makoredis.data.rdb.reader import Reader
-from makoredis.data.rdb.writer import COMPRESSIBLE_BYTES, Writer
+from makoredis.data.rdb_io.crc64 import crc64
+from makoredis.data.rdb_io.errors import BadFormat
+from makoredis.data.rdb_io.module import ModuleWriter, write_end, write_type
+from makoredis.data.rdb_io.reader import Reader
+from makoredis.data.rdb_io.writer import COMPRESSIBLE_BYTES, Writer
 from makoredis.data.values import ModuleValue, Value
 
 _CHECKED_BYTES = 1 << 20

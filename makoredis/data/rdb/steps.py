@@ -12,8 +12,8 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb import types
 from makoredis.data.rdb.arrays import write_array
 from makoredis.data.rdb.encode_stream import stream_type, write_node, write_stream_end
-from makoredis.data.rdb.module import ModuleWriter, write_end, write_type
-from makoredis.data.rdb.writer import Writer
+from makoredis.data.rdb_io.module import ModuleWriter, write_end, write_type
+from makoredis.data.rdb_io.writer import Writer
 from makoredis.data.values import Array, Hash, List, ModuleValue, Set, SortedSet, Stream, Value, stream
 from makoredis.data.values.list_blocks import runs_of
 

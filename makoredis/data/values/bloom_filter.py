@@ -14,7 +14,7 @@ from makoredis.data.values.chunks import BadHeader
 from makoredis.data.values.module import BYTES_PER_ELEMENT, TABLE_BYTES_MAX, ModuleValue
 
 if TYPE_CHECKING:
-    from makoredis.data.rdb.module import ModuleReader, ModuleWriter
+    from makoredis.data.rdb_io.module import ModuleReader, ModuleWriter
 
 NO_ROUNDING: Final = 1
 """Options of a filter. Without this one, which all new filters have, the number of bits is a power of two."""

@@ -11,7 +11,7 @@ from makoredis.data.murmur import ROWS_MAX, places_in_rows
 from makoredis.data.values.module import BYTES_PER_ELEMENT, ModuleValue
 
 if TYPE_CHECKING:
-    from makoredis.data.rdb.module import ModuleReader, ModuleWriter
+    from makoredis.data.rdb_io.module import ModuleReader, ModuleWriter
 
 COUNT_MAX: Final = 2**32 - 1
 """A counter stays there."""

@@ -13,7 +13,7 @@ from makoredis.data.values.cuckoo_buckets import FACTOR, move_all
 from makoredis.data.values.module import BYTES_PER_ELEMENT, TABLE_BYTES_MAX, ModuleValue
 
 if TYPE_CHECKING:
-    from makoredis.data.rdb.module import ModuleReader, ModuleWriter
+    from makoredis.data.rdb_io.module import ModuleReader, ModuleWriter
 
 BUCKET_BYTES_MAX: Final = 255
 ITERATIONS_MAX: Final = 65535

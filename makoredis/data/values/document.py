@@ -6,11 +6,11 @@ from weakref import WeakSet
 
 from makoredis.data.frozen_json import FrozenJson
 from makoredis.data.json_text import Json, encode, parse, tree_bytes
-from makoredis.data.rdb.documents import read_cbor, read_nodes
+from makoredis.data.rdb_io.documents import read_cbor, read_nodes
 from makoredis.data.values.module import ModuleValue
 
 if TYPE_CHECKING:
-    from makoredis.data.rdb.module import ModuleReader, ModuleWriter
+    from makoredis.data.rdb_io.module import ModuleReader, ModuleWriter
 
 TEXT_BYTES_PER_ELEMENT: Final = 100
 """So much text takes at most as long to read, write or search as an element of a collection."""

@@ -15,7 +15,7 @@ from makoredis.data.tables import is_due, shrink
 from makoredis.data.values.module import ModuleValue
 
 if TYPE_CHECKING:
-    from makoredis.data.rdb.module import ModuleReader, ModuleWriter
+    from makoredis.data.rdb_io.module import ModuleReader, ModuleWriter
 
 TEXT_LENGTH_MAX: Final = 255
 _SINGLE: Final = Struct("<f")

@@ -15,7 +15,7 @@ from makoredis.data.values.centroids import Centroids, merged
 from makoredis.data.values.module import ModuleValue
 
 if TYPE_CHECKING:
-    from makoredis.data.rdb.module import ModuleReader, ModuleWriter
+    from makoredis.data.rdb_io.module import ModuleReader, ModuleWriter
 
 COMPRESSION_MAX: Final = 1 << 22
 """With this one a digest may take half a gigabyte."""

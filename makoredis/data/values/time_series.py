@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING, Final, Self
 
 from makoredis.base.record import Wire, field
 from makoredis.data.aggregation import AGGREGATIONS, Aggregation, State
-from makoredis.data.rdb.gorilla import decompress
+from makoredis.data.rdb_io.gorilla import decompress
 from makoredis.data.values.module import ModuleValue
 
 if TYPE_CHECKING:
-    from makoredis.data.rdb.module import ModuleReader, ModuleWriter
+    from makoredis.data.rdb_io.module import ModuleReader, ModuleWriter
 
 CHUNK_BYTES: Final = 4096
 SAMPLE_BYTES: Final = 16

@@ -18,7 +18,7 @@ from makoredis.data.tables import total_length
 from makoredis.data.values.module import BYTES_PER_ELEMENT, ModuleValue
 
 if TYPE_CHECKING:
-    from makoredis.data.rdb.module import ModuleReader, ModuleWriter
+    from makoredis.data.rdb_io.module import ModuleReader, ModuleWriter
 
 COUNT_MAX: Final = 2**32 - 1
 _BUCKET_BYTES: Final = 8

@@ -2,7 +2,7 @@
 
 Redis links the vectors to a graph (HNSW: Malkov and Yashunin, 2018) and follows the links to those that are probably
 the nearest. Here a search goes over all vectors, which lie in one buffer one behind the other: it finds exactly the
-nearest, on every replica, and there is no graph to keep up (ADR 59). `makoredis.data.vectors` does the arithmetic.
+nearest, on every replica, and there is no graph to keep up (ADR 59). `data.values.vectors` does the arithmetic.
 
 Vectors are kept as in Redis: with length 1, and quantized. So they look the same to VEMB, and in DUMP.
 
@@ -22,12 +22,12 @@ from typing import TYPE_CHECKING, ClassVar, Final, TypeVar
 from sortedcontainers import SortedDict
 
 from makoredis.base.record import Wire
-from makoredis.data.rdb.errors import EmptyCollection
+from makoredis.data.rdb_io.errors import EmptyCollection
 from makoredis.data.tables import has_room_to_spare, is_due, shrink
 from makoredis.data.values.module import ModuleValue
 
 if TYPE_CHECKING:
-    from makoredis.data.rdb.module import ModuleReader, ModuleWriter
+    from makoredis.data.rdb_io.module import ModuleReader, ModuleWriter
 
 DIMENSION_MAX: Final = 1 << 16
 LINKS_DEFAULT: Final = 16
@@ -265,7 +265,7 @@ def with_links(value: _Value) -> "_Value | VectorSet":
     """Returns a copy of a vector set that is saved as Redis can search it, and any other value as it is."""
     if not isinstance(value, VectorSet):
         return value
-    from makoredis.data.vector_graph import LinkedVectorSet  # numpy takes a fifth of a second and 17 MB
+    from makoredis.data.values.vector_graph import LinkedVectorSet  # numpy takes a fifth of a second and 17 MB
 
     return LinkedVectorSet(value)
 
@@ -282,7 +282,7 @@ def _load_projection(reader: "ModuleReader", dimension: int) -> int:
 
 
 def _projection(input_dimension: int, dimension: int) -> bytes:
-    from makoredis.data.vectors import projection_matrix  # numpy takes a fifth of a second and 17 MB
+    from makoredis.data.values.vectors import projection_matrix  # numpy takes a fifth of a second and 17 MB
 
     return projection_matrix(input_dimension, dimension)
 

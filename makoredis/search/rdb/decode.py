@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from makoredis.base.errors import printable
 from makoredis.base.record import record, wire_encode
-from makoredis.data.rdb.module import ModuleReader
+from makoredis.data.rdb_io.module import ModuleReader
 from makoredis.search.catalog import dictionary_entry, encode_dictionary, index_entry
 from makoredis.search.definition import Attribute, Definition, Kind, VectorForm
 from makoredis.search.rdb import types

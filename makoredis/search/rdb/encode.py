@@ -6,8 +6,8 @@ from itertools import count
 from typing import Final
 
 from makoredis.base.record import record
-from makoredis.data.rdb.module import ModuleWriter
-from makoredis.data.rdb.writer import Writer
+from makoredis.data.rdb_io.module import ModuleWriter
+from makoredis.data.rdb_io.writer import Writer
 from makoredis.search.catalog import definitions, dictionaries
 from makoredis.search.definition import Attribute, Definition, Kind, VectorForm
 from makoredis.search.rdb import types

@@ -17,8 +17,7 @@ from makoredis.base.errors import Busy, ClientError, NotLeader, printable
 from makoredis.base.ids import NODE_ID_MAX, NodeId, ShardId
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import changed
-from makoredis.cluster.directory.shard_set import METADATA, ShardSet, draining, grown
-from makoredis.cluster.membership.members import (
+from makoredis.cluster.topology.members import (
     Address,
     added,
     drained,
@@ -35,7 +34,8 @@ from makoredis.cluster.membership.members import (
     with_shards,
     without_repair,
 )
-from makoredis.cluster.reports import group_name, is_committed
+from makoredis.cluster.topology.reports import group_name, is_committed
+from makoredis.cluster.topology.shard_set import METADATA, ShardSet, draining, grown
 from makoredis.commands.arguments import SYNTAX_ERROR, unsigned
 from makoredis.consensus.core import ChangeRefused, Status
 from makoredis.consensus.types import Configuration
@@ -509,7 +509,7 @@ def mako_removeshard(server: "Server", session: Session, word: bytes) -> Reply:
 def _change_shards(
     server: "Server", session: Client, argv: list[bytes], target_of: Callable[[ShardSet, Configuration, int], ShardSet]
 ) -> Reply:
-    """Begins a change of the shard set, for the shard that the last word names. `cluster.directory.resizing` finishes
+    """Begins a change of the shard set, for the shard that the last word names. `cluster.membership.resizing` finishes
     it."""
     if server.node.durability is Durability.MEMORY:
         raise ClientError("ERR durability 'memory' allows only one shard; restart with 'interval' or 'sync'")

@@ -22,13 +22,13 @@ from makoredis.base.addresses import PORT_MAX, address_text, is_loopback, read_a
 from makoredis.base.config import zone_name
 from makoredis.base.errors import Busy, ClientError, NotLeader, StorageError, printable
 from makoredis.base.ids import NODE_ID_MAX
-from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.identity import recovery
-from makoredis.cluster.identity.plan import Order
-from makoredis.cluster.membership.growth import grow
-from makoredis.cluster.membership.joining import Found, Offer, Request, Roster, Search, founded, joined, proof, roster
+from makoredis.cluster.changes import recovery
+from makoredis.cluster.changes.growth import grow
+from makoredis.cluster.changes.recovery_plan import Order
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.node import Node
+from makoredis.cluster.topology.joining import Found, Offer, Request, Roster, Search, founded, joined, proof, roster
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.consensus.core import ChangeRefused
 from makoredis.consensus.types import Configuration
 from makoredis.placement.model import Labels

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
-from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.changes.own_address import announced
 from makoredis.cluster.membership.driver import successors
-from makoredis.cluster.membership.members import notes_of, wanted_group
-from makoredis.cluster.net.own_address import announced
+from makoredis.cluster.topology.members import notes_of, wanted_group
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.server.commands.mako import mako_transfer
 from makoredis.server.lookup.routes import NO_REPLY, session_command, unknown_command
 from makoredis.server.notify.sentinel_events import master_name

@@ -22,8 +22,8 @@ from makoredis.server.execute.operations import Difference, Fetched, Surveyed
 from makoredis.server.execute.values import WEIGHT_MIN, Stored, stored_in
 from makoredis.server.lookup.keys import Name
 from makoredis.txn.messages import WatchedKey
+from makoredis.txn.replica.replica import Replica
 from makoredis.txn.shard.participant import Participant
-from makoredis.txn.state.replica import Replica
 
 CHANGES_MANY = 32
 """With more to apply, the node's snapshot is asked to catch up."""

@@ -7,7 +7,7 @@ them, or whose shard has no usable replica here, sends all its keys.
 
 from collections.abc import Callable, Mapping
 
-from makoredis.cluster.shards import Shards
+from makoredis.cluster.transactions.shards import Shards
 from makoredis.data.copying import copy_value
 from makoredis.data.encoding import decode_value, weight
 from makoredis.data.keyspace import Keyspace

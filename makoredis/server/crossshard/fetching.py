@@ -16,7 +16,7 @@ from makoredis.base.clock import HybridClock
 from makoredis.base.errors import ClientError, Fatal, Unreadable
 from makoredis.base.ids import ShardId
 from makoredis.base.record import changed, from_wire_text, wire_encode
-from makoredis.cluster.full_disk import refusal_for
+from makoredis.cluster.group.full_disk import refusal_for
 from makoredis.cluster.node import Node
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.commands.streams_read import readers_in

@@ -7,7 +7,7 @@ Both waits are measured in the time that rounds take, so they follow the network
 
 from typing import Final
 
-from makoredis.cluster.group.commit_delay import Gathering
+from makoredis.cluster.log.commit_delay import Gathering
 from makoredis.server.crossshard.member import NAMES_MAX, Group, Member
 from makoredis.server.crossshard.window import Entry
 from makoredis.server.sessions.session import Session

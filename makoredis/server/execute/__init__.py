@@ -8,6 +8,7 @@
 * `waiters` are the blocked clients at a leader; `replayable` says what the fast path may repeat
 * `operations` are what else a leader is asked to do, and `performing` does it. `ranges` are read in key order, `values`
   are sent to a coordinator, and `definitions` are lent to a transaction
+* `locality` decides whether a request has to run on its client's node
 * `looks` are the commands on all keys that each shard answers for its own
 * `snapshot_reads` answers READONLY sessions; `indexing` keeps search indexes current between requests
 * `held` has the requests that a leader keeps back

@@ -7,14 +7,14 @@ from collections.abc import Iterable
 
 from makoredis.base.errors import ClientError
 from makoredis.base.record import changed
+from makoredis.cluster.checkpoints.definitions import CHANGES
 from makoredis.cluster.node import Node
-from makoredis.cluster.state.definitions import CHANGES
 from makoredis.data.access import Access
 from makoredis.data.effects import DeleteDefinition, DeleteLibrary, Effect, PutDefinition, PutLibrary
 from makoredis.data.keyspace import Keyspace
 from makoredis.search.catalog import decode_dictionary, dictionary_entry, encode_dictionary
 from makoredis.server.sessions.request import Request
-from makoredis.txn.shard.definition_times import DefinitionTimes, name_of
+from makoredis.txn.replica.definition_times import DefinitionTimes, name_of
 
 _TOO_LATE = "UNKNOWN the keys were changed, but the change of functions or indexes came too late"
 

@@ -28,8 +28,8 @@ from makoredis.cluster.net.batch_messages import (
     WakeWaiter,
 )
 from makoredis.cluster.node import Node
-from makoredis.cluster.shards import Shards
-from makoredis.cluster.tickets import Ticket
+from makoredis.cluster.transactions.shards import Shards
+from makoredis.cluster.transactions.tickets import Ticket
 from makoredis.data.events import MESSAGE, SHARD_MESSAGE
 from makoredis.server.execute import limits
 from makoredis.server.execute.handlers import Handlers

@@ -14,7 +14,7 @@ from typing import Any, Final
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal, NotInExcerpt, Unreadable
 from makoredis.base.uptime import monotonic
-from makoredis.cluster.full_disk import refusal_for
+from makoredis.cluster.group.full_disk import refusal_for
 from makoredis.cluster.net.batch_messages import Blocked, Stop
 from makoredis.commands.guards import GUARDS, ONCE, Guards
 from makoredis.commands.long_ranges import LongRange

@@ -71,7 +71,7 @@ def _may_replay(participant: Participant, names: list[Name]) -> bool:
     return participant.in_place.is_free(names, is_exclusive=True)
 
 
-class Replay:
+class RecoveredRequests:
     """Executes recovered requests at a new leader."""
 
     def __init__(self, handlers: Handlers) -> None:

@@ -1,6 +1,6 @@
 """READONLY sessions: what they read is one snapshot over all shards, the state at the global watermark.
 
-A node applies what is final on all shards that it holds in one step (`makoredis.txn.state.follower`). So whatever is
+A node applies what is final on all shards that it holds in one step (`makoredis.txn.follower`). So whatever is
 read between two steps belongs together. The leaders answer a request that needs another shard. They also answer a
 session that has seen something newer, by a write or by a read at a leader, until the watermark has passed that.
 """

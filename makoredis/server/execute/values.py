@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from makoredis.cluster.shards import Shards
+from makoredis.cluster.transactions.shards import Shards
 from makoredis.data.access import Access
 from makoredis.data.encoding import encode_moved, weight
 from makoredis.data.excerpts import encode_excerpt

@@ -7,7 +7,7 @@ To a Redis client the leader is a master and every other node one of its slaves.
 from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.consensus.core import PeerStatus
 from makoredis.consensus.raft import Raft
 from makoredis.consensus.reads import has_recent_quorum

@@ -3,7 +3,7 @@
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from makoredis.cluster.membership.members import placement_of, wanted_members
+from makoredis.cluster.topology.members import placement_of, wanted_members
 from makoredis.consensus.types import Configuration
 from makoredis.placement.model import Labels
 from makoredis.placement.reports import GroupReport

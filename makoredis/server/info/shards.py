@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.group.replica import ShardReplica
-from makoredis.cluster.membership.members import notes_of, wanted_group
+from makoredis.cluster.topology.members import notes_of, wanted_group
 from makoredis.consensus.core import Status
 from makoredis.consensus.types import Configuration
 from makoredis.server.state.topology import applied_index

@@ -4,7 +4,7 @@
 |---|---|---|
 | values | values in memory that may go cold | the least recently used are dropped (`cold_values`) |
 | keys | keys, indexes and all other values | keys are evicted, or writes refused (`eviction`) |
-| log | the logs, and records of past writes | a checkpoint; writers wait (`cluster.state.budget`) |
+| log | the logs, and records of past writes | a checkpoint; writers wait (`cluster.log.budget`) |
 | storage | the disk queue, LevelDB's buffers | a flush; requests stay in their sockets |
 | clients | requests, replies, tracked keys | the client is not read, or is closed (`clients`) |
 | in_flight | messages between nodes, values sent ahead | the sender waits, or the value is forgotten |

@@ -18,10 +18,10 @@ from operator import itemgetter
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.base.uptime import monotonic
-from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.checkpoints.checkpointer import ShardCheckpointer
 from makoredis.cluster.node import Node
-from makoredis.cluster.state.checkpointer import ShardCheckpointer
-from makoredis.cluster.state.cold_rows import ColdRows
+from makoredis.cluster.stored.cold_rows import ColdRows
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.data.cold import marker_for
 from makoredis.data.keyspace import Cold, Content, Database
 from makoredis.data.paging import Paged

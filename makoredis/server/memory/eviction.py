@@ -15,9 +15,9 @@ from math import inf
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.jobs import DEBT_MAX, SLICE_SECONDS, repeat
+from makoredis.cluster.log.budget import BUFFER_SHARE, UNLIMITED
 from makoredis.cluster.net.messages import EvictRequest
 from makoredis.cluster.node import Node
-from makoredis.cluster.state.budget import BUFFER_SHARE, UNLIMITED
 from makoredis.commands.search.engine import count_indexes
 from makoredis.data.eviction import POLICIES, Order, Policy, evictable_count, typical_rank
 from makoredis.data.keyspace import Keyspace

@@ -23,7 +23,7 @@ from threading import Thread
 from makoredis.base.ids import ShardId
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.node import Node
-from makoredis.cluster.state.cold_rows import SHORT_BYTES_MAX, ColdRows
+from makoredis.cluster.stored.cold_rows import SHORT_BYTES_MAX, ColdRows
 from makoredis.commands.table import COMPARISONS
 from makoredis.data.effects import REPLACES_VALUE, Effect, MoveValue, SetDeadline
 from makoredis.data.keyspace import Cold, Database, Keyspace
@@ -43,9 +43,9 @@ from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import Conditions
 from makoredis.txn.messages import Prepare
+from makoredis.txn.replica.replica import Replica
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.slot_migration import HANDOVER
-from makoredis.txn.state.replica import Replica
 
 THREADS = 8
 REQUEST_BYTES_MAX = 8 << 20

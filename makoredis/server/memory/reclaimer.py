@@ -23,11 +23,11 @@ from collections.abc import Callable, Generator, Iterator
 from functools import partial
 from threading import Thread
 
-from makoredis.cluster.group.log_owner import Written, nothing
+from makoredis.cluster.checkpoints.room import work_bytes
 from makoredis.cluster.jobs import Steps
+from makoredis.cluster.log.budget import SPARE_FACTOR, budget_for
+from makoredis.cluster.log.log_owner import Written, nothing
 from makoredis.cluster.node import Node
-from makoredis.cluster.state.budget import SPARE_FACTOR, budget_for
-from makoredis.cluster.state.room import work_bytes
 from makoredis.server.memory.eviction import Eviction
 from makoredis.server.memory.meter import (
     anonymous_bytes,

@@ -6,7 +6,7 @@ from functools import partial
 
 from makoredis.base import console
 from makoredis.base.tls import BadTls
-from makoredis.cluster.net.own_address import OwnAddress
+from makoredis.cluster.changes.own_address import OwnAddress
 from makoredis.cluster.node import Node
 from makoredis.server.config.config import Config, format_notify, parse_notify, set_log_level
 from makoredis.server.config.parameters import PARAMETERS, BadValue, Hooks

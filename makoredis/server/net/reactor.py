@@ -22,8 +22,8 @@ from makoredis.base.errors import Fatal
 from makoredis.base.latencies import Histogram
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
-from makoredis.cluster.net.outbox import SLOW_SECONDS
 from makoredis.cluster.node import Node
+from makoredis.cluster.sending.outbox import SLOW_SECONDS
 from makoredis.server.config.config import Config
 from makoredis.server.execute.handlers import INTERNAL_ERROR
 from makoredis.server.execute.limits import COMMANDS_MAX

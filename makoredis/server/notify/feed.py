@@ -18,7 +18,7 @@ from itertools import chain, takewhile
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
-from makoredis.cluster.group.log_owner import nothing
+from makoredis.cluster.log.log_owner import nothing
 from makoredis.cluster.net.feed_messages import (
     KEYS,
     NOTICES,
@@ -30,7 +30,7 @@ from makoredis.cluster.net.feed_messages import (
 )
 from makoredis.cluster.net.messages import PeerMessage
 from makoredis.cluster.node import Node
-from makoredis.cluster.watermark.recency import Recency
+from makoredis.cluster.transactions.recency import Recency
 from makoredis.server.lookup.routes import Route, Routes
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.notify.source import ChangeSource

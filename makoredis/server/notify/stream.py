@@ -17,7 +17,6 @@ from operator import attrgetter
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed
-from makoredis.cluster.directory.shard_set import ShardSet
 from makoredis.cluster.net.feed_messages import (
     FROM_NOW,
     KEYS,
@@ -29,13 +28,14 @@ from makoredis.cluster.net.feed_messages import (
     FetchChanges,
     Notices,
 )
-from makoredis.cluster.shards import Shards
+from makoredis.cluster.topology.shard_set import ShardSet
+from makoredis.cluster.transactions.shards import Shards
 from makoredis.data.events import POSITION_SHIFT
 from makoredis.server.notify.source import Send, changes_of
+from makoredis.txn.follower import replica_of
 from makoredis.txn.gate import Waiter
+from makoredis.txn.replica.replica import Replica
 from makoredis.txn.shard.participant import Participant
-from makoredis.txn.state.follower import replica_of
-from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.vectors import from_wire
 
 _TS = attrgetter("ts")

@@ -1,8 +1,8 @@
 """Changes of the topology that clients watch: Sentinel's `+switch-master`, and a cluster's config epoch."""
 
 from makoredis.base.ids import NodeId
-from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.node import Node
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.notify.sentinel_channels import SentinelChannels
 from makoredis.server.notify.sentinel_events import EVENTS, SentinelEvents, master_name

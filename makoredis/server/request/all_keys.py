@@ -18,7 +18,7 @@ from typing import Any
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal
 from makoredis.base.record import from_wire_text, wire_encode
-from makoredis.cluster.full_disk import refusal_for
+from makoredis.cluster.group.full_disk import refusal_for
 from makoredis.commands.databases import flushed_definitions
 from makoredis.commands.scan import SCAN_TAKES
 from makoredis.commands.scan_options import parse_scan_options

@@ -5,9 +5,9 @@ leader's own clients have no use for it: their commit takes one round trip to a 
 """
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.membership.members import wanted_group
 from makoredis.cluster.net.batch_messages import BatchRecorded, RecordBatch, Result
 from makoredis.cluster.node import Node
+from makoredis.cluster.topology.members import wanted_group
 from makoredis.fastpath.adaptive import Adaptive
 from makoredis.fastpath.quorum import VOTERS_MIN, fast_quorum
 from makoredis.server.execute.limits import REQUEST_BYTES_MAX

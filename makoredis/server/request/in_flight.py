@@ -14,12 +14,13 @@ from typing import Any, Final
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed
-from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.node import Node
-from makoredis.cluster.tickets import ANY_ATTEMPT
+from makoredis.cluster.topology.shard_set import METADATA
+from makoredis.cluster.transactions.tickets import ANY_ATTEMPT
 from makoredis.server.config.config import Config
 from makoredis.server.execute.leader import Batch, Leader
 from makoredis.server.execute.limits import REQUEST_BYTES_MAX
+from makoredis.server.execute.locality import needs_connection
 from makoredis.server.execute.operations import AWAIT_TRIES, WAS_IT_EXECUTED
 from makoredis.server.execute.wire import message_of
 from makoredis.server.lookup.keys import Name, shards_for
@@ -27,7 +28,6 @@ from makoredis.server.request.delays.fences import Fences
 from makoredis.server.request.delays.rechecks import Rechecks
 from makoredis.server.request.delays.stalls import StallLog
 from makoredis.server.request.fast_path import FastPath
-from makoredis.server.request.locality import needs_connection
 from makoredis.server.sessions.client_request import ClientRequest, Errand, State
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.connection import SENDING

@@ -8,7 +8,7 @@ from collections import deque
 
 from makoredis.base import console
 from makoredis.base.ids import NodeId
-from makoredis.cluster.group.log_owner import nothing
+from makoredis.cluster.log.log_owner import nothing
 from makoredis.cluster.net.batch_messages import RangePiece, RangeRequest
 from makoredis.cluster.node import Node
 from makoredis.commands import long_ranges

@@ -5,8 +5,8 @@ from functools import partial
 
 from makoredis.base.ids import ShardId
 from makoredis.base.record import wire_encode
-from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.group.log_owner import nothing
+from makoredis.cluster.log.log_owner import nothing
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.data.effects import Effect
 from makoredis.server.execute.operations import Administer, Log, RunOnDefinitions
 from makoredis.server.execute.wire import message_of

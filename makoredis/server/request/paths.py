@@ -15,12 +15,12 @@ from makoredis.commands.search.definitions import may_read_keys
 from makoredis.data.slot_table import SlotTable
 from makoredis.data.slots import slot_of
 from makoredis.server.crossshard.at_shards import divides
+from makoredis.server.execute.locality import needs_connection
 from makoredis.server.execute.snapshot_reads import SnapshotReads
 from makoredis.server.lookup.keys import names_of
 from makoredis.server.lookup.reach import BLOCKING, CENSUS, EXEC, GUARD, MULTI, OPEN, OTHER, SCRIPT, TIED, WATCH, Reach
 from makoredis.server.lookup.routes import Route
 from makoredis.server.request.homes import Homes
-from makoredis.server.request.locality import needs_connection
 from makoredis.server.sessions.modes import Port
 from makoredis.server.sessions.request import (
     ALONE,

@@ -13,10 +13,10 @@ from functools import partial
 from typing import Final
 
 from makoredis.base.ids import NodeId
-from makoredis.cluster.directory import shard_set
 from makoredis.cluster.net.batch_messages import BatchAnswered, BatchRecorded, Stop
 from makoredis.cluster.node import Node
-from makoredis.cluster.tickets import ANY_ATTEMPT, Logged, Ticket
+from makoredis.cluster.topology import shard_set
+from makoredis.cluster.transactions.tickets import ANY_ATTEMPT, Logged, Ticket
 from makoredis.server.crossshard.loan import Loan
 from makoredis.server.crossshard.member import Group, Member
 from makoredis.server.crossshard.scheduler import Scheduler
@@ -27,12 +27,12 @@ from makoredis.server.lookup.reach import BLOCKING, EXEC, SCRIPT, SELECT, UNWATC
 from makoredis.server.lookup.routes import NO_REPLY, Route
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.accounts import Accounts
-from makoredis.server.request.delays.tries import awaits_tries
 from makoredis.server.request.homes import Homes
 from makoredis.server.request.in_flight import PATIENCE_SECONDS, Requests
 from makoredis.server.request.long_replies import LongReplies
 from makoredis.server.request.metadata import Metadata
 from makoredis.server.request.paths import Facts, after, choose
+from makoredis.server.request.tries import awaits_tries
 from makoredis.server.sessions.client_request import Asides, ClientRequest, Errand, State
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.connection import SENDING

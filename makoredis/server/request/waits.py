@@ -3,7 +3,7 @@
 A client hears of its own write only when it is on the disks of a majority. So there is nothing to wait for with less
 than a majority in mind; more than that is what WAIT tells. This node's own disk need not be among that majority.
 
-As in Redis, a replica counts for WAIT only when its READONLY clients see the write (`cluster.watermark.freshness`).
+As in Redis, a replica counts for WAIT only when its READONLY clients see the write (`cluster.transactions.freshness`).
 """
 
 from collections import OrderedDict
@@ -49,7 +49,7 @@ class Waiting(Job):
         self.read_ts = seen_ts if disks is None and replicas > 0 else 0
         """The timestamp that the replicas' readers have to see; 0 if that does not count."""
         self.question = 0
-        """The number of what leaders are asked (`cluster.watermark.replicated`)."""
+        """The number of what leaders are asked (`cluster.transactions.replicated`)."""
         self.asked_at = 0.0
         self.indexes: list[tuple[ShardReplica, int]] | None = None
         """How far this node's logs have to be written; None until its replicas have the client's writes."""

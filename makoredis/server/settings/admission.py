@@ -9,8 +9,8 @@
 """
 
 from makoredis.base.config import SECRET_PARAMETERS
-from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.node import Node
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.search.catalog import find_alias, index_entry
 from makoredis.server.acl.control import AccessControl

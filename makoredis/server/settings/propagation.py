@@ -10,10 +10,10 @@ from dataclasses import dataclass
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import wire_encode
-from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.net.feed_messages import Definitions
 from makoredis.cluster.net.messages import FetchMetadata, RaiseFloor, SettingsNews
 from makoredis.cluster.node import Node
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.server.config.config import Config
 from makoredis.server.settings.floors import Floors
 from makoredis.server.settings.local import LocalSettings

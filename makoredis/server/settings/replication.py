@@ -16,10 +16,10 @@ from math import inf
 from makoredis.base.errors import BadValue, ClientError
 from makoredis.base.ids import NodeId
 from makoredis.base.record import changed, wire_encode
-from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.group.log_owner import nothing
+from makoredis.cluster.log.log_owner import nothing
 from makoredis.cluster.net.messages import SettingsNews, SettingsRequest
 from makoredis.cluster.node import Node
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.data.effects import SetString
 from makoredis.server.config.config import Config
 from makoredis.server.lookup.routes import NO_REPLY

@@ -8,9 +8,9 @@ from typing import Final
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import ShardId
-from makoredis.cluster.full_disk import refusal_for
-from makoredis.cluster.membership.members import placement_of
+from makoredis.cluster.group.full_disk import refusal_for
 from makoredis.cluster.node import Node
+from makoredis.cluster.topology.members import placement_of
 from makoredis.commands.table import CommandRow
 from makoredis.data import events
 from makoredis.data.keyspace import Keyspace

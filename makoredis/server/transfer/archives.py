@@ -21,12 +21,13 @@ from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import Wire, changed, field, record, wire_decoder, wire_encode
-from makoredis.cluster.directory.shard_set import METADATA, ShardSet
-from makoredis.cluster.membership.members import notes_of
+from makoredis.cluster.checkpoints.log_files import Range, read_rows
+from makoredis.cluster.checkpoints.log_retention import KeptLog
+from makoredis.cluster.log.hold import Hold
 from makoredis.cluster.net.messages import Advance, Holds
 from makoredis.cluster.node import Node
-from makoredis.cluster.state.log_files import Range, read_rows
-from makoredis.cluster.state.log_retention import Hold, KeptLog
+from makoredis.cluster.topology.members import notes_of
+from makoredis.cluster.topology.shard_set import METADATA, ShardSet
 from makoredis.commands.table import TABLE
 from makoredis.consensus.types import EntryKind
 from makoredis.server.acl.control import AccessControl, user_name
@@ -37,8 +38,8 @@ from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import log_key
 from makoredis.storage.log import decode_record
 from makoredis.txn.entries import ClosedEpochs
-from makoredis.txn.state.checkpoint import known_facts
-from makoredis.txn.state.replica import Replica
+from makoredis.txn.replica.checkpoint import known_facts
+from makoredis.txn.replica.replica import Replica
 from makoredis.version import VERSION
 from resp.replies import Map, Reply
 

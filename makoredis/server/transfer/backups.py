@@ -19,20 +19,13 @@ from makoredis.base.errors import ClientError, StorageError
 from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import Wire, wire_decoder, wire_encode
-from makoredis.cluster.full_disk import FILES_DELETED_TEXT, LOST_FILES
+from makoredis.cluster.checkpoints.backup import FORMAT_VERSION, BackupHead, Covered, Frozen, Piece, beginning
+from makoredis.cluster.checkpoints.checkpointer import ShardCheckpointer
+from makoredis.cluster.checkpoints.frames import ending
+from makoredis.cluster.checkpoints.frozen_shards import FrozenShards
+from makoredis.cluster.group.full_disk import FILES_DELETED_TEXT, LOST_FILES
 from makoredis.cluster.jobs import Steps
 from makoredis.cluster.net.messages import BackupRequest, BackupResponse
-from makoredis.cluster.state.backup import (
-    FORMAT_VERSION,
-    BackupHead,
-    Covered,
-    Frozen,
-    Piece,
-    beginning,
-)
-from makoredis.cluster.state.checkpointer import ShardCheckpointer
-from makoredis.cluster.state.frames import ending
-from makoredis.cluster.state.frozen_shards import FrozenShards
 from makoredis.cluster.verify.findings import is_difference, names_text
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session

@@ -19,7 +19,7 @@ from makoredis.base.errors import StorageError
 from makoredis.base.ids import ShardId
 from makoredis.base.record import wire_encode
 from makoredis.cluster.node import Node
-from makoredis.cluster.state.cold_rows import ColdRows, decode_stored
+from makoredis.cluster.stored.cold_rows import ColdRows, decode_stored
 from makoredis.data.keyspace import Cold, Database
 from makoredis.data.markers import Marked
 from makoredis.data.values import Value

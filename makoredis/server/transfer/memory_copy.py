@@ -6,15 +6,15 @@ from typing import cast
 
 from makoredis.base.ids import Index
 from makoredis.base.record import wire_encode
-from makoredis.cluster.state.backup import NUMBER, Covered, Frozen, Piece, ShardPart
-from makoredis.cluster.state.checkpointer import ShardCheckpointer
-from makoredis.cluster.state.frames import Chunks, FrameKind, frame
-from makoredis.cluster.state.row_capture import RowCapture
+from makoredis.cluster.checkpoints.backup import NUMBER, Covered, Frozen, Piece, ShardPart
+from makoredis.cluster.checkpoints.checkpointer import ShardCheckpointer
+from makoredis.cluster.checkpoints.frames import Chunks, FrameKind, frame
+from makoredis.cluster.checkpoints.row_capture import RowCapture
 from makoredis.data import blocks
 from makoredis.data.slot_table import POSITION_MAX
 from makoredis.storage.blocks import Head, block_row
 from makoredis.storage.state import LongRow, Row
-from makoredis.txn.state.journal import Journals
+from makoredis.txn.replica.journal import Journals
 
 
 class MemoryCopy:

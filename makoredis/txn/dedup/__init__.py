@@ -1,1 +1,1 @@
-"""Exactly-once execution: `records` in the log fill a `table` of replies, kept until their `sessions` end."""
+"""Exactly-once execution: `records` in the log hold the replies, which are kept until their `sessions` end."""

@@ -4,7 +4,8 @@ from collections.abc import Hashable
 
 from makoredis.base.record import record
 from makoredis.txn.gate import Gate
-from makoredis.txn.messages import Answer, CoordinatorMessage, Query, Watermark
+from makoredis.txn.messages import Answer, CoordinatorMessage, Query
+from makoredis.txn.watermark.messages import Watermark
 
 
 class Reply:

@@ -38,7 +38,10 @@ from makoredis.txn.dedup.sessions import Interval, Intervals
 from makoredis.txn.encoding import encode_payload
 from makoredis.txn.entries import EntryPayload, TransactionRecord
 from makoredis.txn.gate import Gate, void
-from makoredis.txn.messages import KeyLock, Part, Prepare, Refusal, ShardMessage, Watermark
+from makoredis.txn.messages import KeyLock, Part, Prepare, Refusal, ShardMessage
+from makoredis.txn.replica.checkpoint import ShardCheckpoint
+from makoredis.txn.replica.replica import LoggedTransaction, Replica
+from makoredis.txn.replica.stragglers import learn_omitted, passable_ts
 from makoredis.txn.shard.commit.two_phase import TwoPhaseCommit
 from makoredis.txn.shard.held import Held, Submission, Waiting
 from makoredis.txn.shard.history import LAG_MAX_US, Change
@@ -53,9 +56,7 @@ from makoredis.txn.shard.pending import (
 )
 from makoredis.txn.shard.slot_migration import Program
 from makoredis.txn.shard.state import ShardState
-from makoredis.txn.state.checkpoint import ShardCheckpoint
-from makoredis.txn.state.replica import LoggedTransaction, Replica
-from makoredis.txn.state.stragglers import learn_omitted, passable_ts
+from makoredis.txn.watermark.messages import Watermark
 from makoredis.txn.watermark.tracker import Knowledge
 
 IDLE_ADVANCE_US = 1_000_000

@@ -21,10 +21,10 @@ from makoredis.data.damage import mark_failed
 from makoredis.data.effects import AssignSlots, Effect, Undo
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB, position_of
-from makoredis.txn.dedup.table import RequestTable, answers_of, request_count
 from makoredis.txn.entries import TransactionRecord
 from makoredis.txn.gate import Gate
 from makoredis.txn.messages import KeyLock
+from makoredis.txn.replica.dedup_table import RequestTable, answers_of, request_count
 from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.txn.watermark.vectors import Vector, WireVector, join, to_wire
 

@@ -10,11 +10,11 @@
 from random import Random
 
 from makoredis.txn.entries import ClosedEpochs
+from makoredis.txn.replica.replica import LoggedTransaction, Replica
+from makoredis.txn.replica.stragglers import learn_omitted, vector_of_record
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.pending import PendingTransaction
 from makoredis.txn.shard.slot_migration import Program
-from makoredis.txn.state.replica import LoggedTransaction, Replica
-from makoredis.txn.state.stragglers import learn_omitted, vector_of_record
 from makoredis.txn.watermark.tracker import Knowledge
 
 

@@ -13,7 +13,6 @@ from makoredis.data.access import Access, note_change
 from makoredis.data.effects import Effect, Undo
 from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord
-from makoredis.txn.dedup.table import AskedLast
 from makoredis.txn.entries import CrossShard, TransactionRecord
 from makoredis.txn.gate import Gate
 from makoredis.txn.messages import (
@@ -27,13 +26,14 @@ from makoredis.txn.messages import (
     TransactionId,
     WatchedKey,
 )
+from makoredis.txn.replica.dedup_table import AskedLast
+from makoredis.txn.replica.replica import Replica
 from makoredis.txn.shard.awaited import AwaitedKeys
-from makoredis.txn.shard.commit.long_responses import LongResponses
-from makoredis.txn.shard.commit.undecided import Refusals, Results, Undecided
 from makoredis.txn.shard.floor import Floor
 from makoredis.txn.shard.held import Held
 from makoredis.txn.shard.history import History
 from makoredis.txn.shard.locks import LockTable, Name, elsewhere
+from makoredis.txn.shard.long_responses import LongResponses
 from makoredis.txn.shard.order import Order, Place, key_names
 from makoredis.txn.shard.output import Output
 from makoredis.txn.shard.pending import (
@@ -48,7 +48,7 @@ from makoredis.txn.shard.pending import (
 from makoredis.txn.shard.proposals import Proposals
 from makoredis.txn.shard.slot_migration import Program
 from makoredis.txn.shard.slot_routing import moved
-from makoredis.txn.state.replica import Replica
+from makoredis.txn.shard.undecided import Refusals, Results, Undecided
 from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.txn.watermark.vectors import to_wire
 

@@ -16,7 +16,7 @@ from typing import Final
 from makoredis.base.errors import Fatal
 from makoredis.txn.authority import Authority
 from makoredis.txn.entries import ClosedEpochs
-from makoredis.txn.messages import Watermark
+from makoredis.txn.watermark.messages import Watermark
 from makoredis.txn.watermark.vectors import Vector, WireVector, join_into
 
 FACTS_MAX: Final = 100

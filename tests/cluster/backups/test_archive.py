@@ -12,7 +12,7 @@ import pytest
 import redis
 
 from makoredis.client.wire import Address, Wire
-from makoredis.cluster.state.log_retention import KeptLog
+from makoredis.cluster.checkpoints.log_retention import KeptLog
 from makoredis.copying.archive.moments import moment_text
 from makoredis.copying.archive.nodes import describe
 from tests.cluster.archiving import Archiver, ctl, now_ts, ts_of

@@ -24,7 +24,7 @@ import makoredis
 from makoredis.admin.ctl.makoctl import table
 from makoredis.base.record import wire_encode
 from makoredis.client.wire import Address, Wire
-from makoredis.cluster.state.log_retention import Hold
+from makoredis.cluster.log.hold import Hold
 from makoredis.copying.archive import nodes as nodes_module
 from makoredis.copying.archive.nodes import describe
 from makoredis.copying.feed import feed as feed_module

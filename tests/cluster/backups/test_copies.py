@@ -102,7 +102,7 @@ def test_copies_follow_rdbcompression(configured, tmp_path):  # noqa: F811
 
 SLOW_CHECKPOINT = f"""
 import time
-from makoredis.cluster.state.checkpointer import ShardCheckpointer as keeper
+from makoredis.cluster.checkpoints.checkpointer import ShardCheckpointer as keeper
 from makoredis.server.transfer import client_thread, full_copy
 client_thread.LOCAL_SECONDS = full_copy.LOCAL_SECONDS = 4
 is_final = keeper._is_final
@@ -121,7 +121,7 @@ def test_sync_waits_for_a_checkpoint_that_outlasts_its_timeout(new_server, monke
 
 SLOW_GRAPH = f"""
 import time
-from makoredis.data.vector_graph import _Graph
+from makoredis.data.values.vector_graph import _Graph
 from makoredis.server.transfer import client_thread
 client_thread.LOCAL_SECONDS = 1
 def slowly(self, build=_Graph.build):

@@ -5,7 +5,7 @@ import redis
 
 import makoredis
 from makoredis.base.record import wire_encode
-from makoredis.cluster.state.log_retention import Hold
+from makoredis.cluster.log.hold import Hold
 from makoredis.server.transfer.archives import HoldRequest
 from tests.cluster.archiving import ctl
 from tests.cluster.processes import Cluster, wait_for

@@ -12,7 +12,7 @@ import redis
 
 from makoredis.admin.tools import rdb_tool
 from makoredis.client.wire import Address, Failed, Refused, Wire
-from makoredis.copying.from_redis.replay import Replay
+from makoredis.copying.from_redis.replay import HistoryWriter
 from makoredis.copying.loader import capacity, load, requests
 from makoredis.copying.loader.load import Load
 from makoredis.copying.loader.target import Target, as_dict
@@ -208,7 +208,7 @@ def test_a_node_that_redirects(tmp_path, file, way):
         assert ctl(*words, "--replace")["keys"] == client.dbsize() == 600
         with closing(Wire(Address("127.0.0.1", port, "default", ""))) as wire, pytest.raises(Refused, match="MOVED"):
             wire.ask(b"SET", b"{a}key:1", b"ordinary")
-        replay = Replay(Address("127.0.0.1", port, "default", ""), "a source of `follow`")
+        replay = HistoryWriter(Address("127.0.0.1", port, "default", ""), "a source of `follow`")
         replay.apply([[b"SET", b"{a}key:1", b"followed"]])
         replay.finish()
         assert client.get("{a}key:1") == b"followed"

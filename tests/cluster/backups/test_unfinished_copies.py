@@ -10,7 +10,7 @@ import redis
 
 from makoredis.admin.tools import rdb_tool
 from makoredis.client.wire import Address, Failed
-from makoredis.copying.from_redis.replay import Replay
+from makoredis.copying.from_redis.replay import HistoryWriter
 from makoredis.copying.from_redis.takeover import Claim, abandon
 from makoredis.copying.loader.load import Load
 from makoredis.copying.loader.target import Target
@@ -97,7 +97,7 @@ def test_a_takeover_hides_the_keys_until_it_has_the_snapshot(tmp_path, new_serve
         raise Failed("the tool has died")
 
     with real_server(tmp_path) as real:
-        source, replay = Address("127.0.0.1", port_of(real), "default", ""), Replay(address, "Redis")
+        source, replay = Address("127.0.0.1", port_of(real), "default", ""), HistoryWriter(address, "Redis")
         replay.claim = Claim(replay.target, source, 0, lambda: True)
         replay.claim.prepare(replaces=False)
     monkeypatch.setattr(Load, "write", fail)

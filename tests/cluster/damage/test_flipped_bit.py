@@ -12,7 +12,7 @@ import redis
 from makoredis.admin.ctl import makoctl
 from makoredis.admin.tools import rdb_tool
 from makoredis.boot.offline import salvage
-from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.data.blocks import BLOCK_KEYS
 from makoredis.storage.engine import LevelDbEngine
 from makoredis.storage.salvage import LogEnd, SoundCopy

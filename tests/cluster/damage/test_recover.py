@@ -13,7 +13,7 @@ import yaml
 from makoredis.admin.ctl import recovery
 from makoredis.admin.ctl.makoctl import main
 from makoredis.base.record import changed
-from makoredis.cluster.identity.plan import Order, Survivor, plan
+from makoredis.cluster.changes.recovery_plan import Order, Survivor, plan
 from tests.cluster.archiving import ctl
 from tests.cluster.damage.test_identity import KEYS, grow
 from tests.cluster.processes import WAIT_SECONDS, Cluster, Commands, Node, wait_for

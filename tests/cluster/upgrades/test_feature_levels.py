@@ -10,8 +10,8 @@ import redis
 import makoredis
 from makoredis.admin.ctl import makoctl
 from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX
-from makoredis.cluster.membership.joining import Request
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
+from makoredis.cluster.topology.joining import Request
 from makoredis.copying.loader import backup_file
 from makoredis.placement.model import Labels
 from makoredis.storage.layout import FORMAT_VERSION

@@ -20,12 +20,12 @@ from makoredis.base.ids import Index, NodeId, ShardId, Slot, Term
 from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX
 from makoredis.base.record import Wire, wire_encode
 from makoredis.boot.setup.member import Member
-from makoredis.cluster.membership import joining
+from makoredis.cluster.checkpoints import backup, snapshot_stream
+from makoredis.cluster.checkpoints.row_capture import RowCapture
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
-from makoredis.cluster.state import backup, snapshot_stream
-from makoredis.cluster.state.cold_rows import ColdReads
-from makoredis.cluster.state.page_store import PageStore
-from makoredis.cluster.state.row_capture import RowCapture
+from makoredis.cluster.stored.cold_rows import ColdReads
+from makoredis.cluster.stored.page_store import PageStore
+from makoredis.cluster.topology import joining
 from makoredis.commands.registry import load
 from makoredis.consensus.types import Configuration, Entry, EntryKind, HardState, SnapshotMetadata
 from makoredis.data import blocks
@@ -44,7 +44,7 @@ from makoredis.storage import layout, log, state
 from makoredis.storage.blocks import Head, block_op, block_row, head_of
 from makoredis.storage.directory import Identity
 from makoredis.txn.messages import Fate, Refusal, Way
-from makoredis.txn.state.journal import Journals
+from makoredis.txn.replica.journal import Journals
 from tests.golden.formats.shapes import broken_forms, by_name, shapes
 from tests.unit.data.test_resting import session
 from tests.unit.storage.conftest import open_test_store

@@ -6,8 +6,8 @@ from random import Random
 from makoredis.data.keyspace import Keyspace
 from makoredis.txn.coordinator.coordinator import Coordinator
 from makoredis.txn.messages import Answer, Commit, Fate, Lock, Prepare, Prepared, Proposed, Refusal, Refused, Way
+from makoredis.txn.replica.replica import Replica
 from makoredis.txn.shard.recovery import recover
-from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
 from tests.sim.txn.workload import independent, parts_of, program
 

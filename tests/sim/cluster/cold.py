@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any
 from unittest.mock import patch
 
-from makoredis.cluster.state.cold_rows import LoopReader
+from makoredis.cluster.stored.cold_rows import LoopReader
 from makoredis.server.memory import prefetch
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.system import System

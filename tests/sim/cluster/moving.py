@@ -5,7 +5,7 @@ from typing import Any
 
 from makoredis.base.errors import Retryable
 from makoredis.base.record import changed
-from makoredis.cluster.membership.members import placement_of, wanted_group, with_placement
+from makoredis.cluster.topology.members import placement_of, wanted_group, with_placement
 from makoredis.storage.layout import key_shard
 from tests.sim.cluster.resizing import ACCOUNTS, BALANCE, COUNTERS, ResizingWorld, check
 from tests.sim.cluster.world import in_turn

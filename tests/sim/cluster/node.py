@@ -14,9 +14,9 @@ from typing import Any
 
 from makoredis.base.ids import NodeId
 from makoredis.boot.setup.decision import settings_to_open
+from makoredis.cluster.log.hold import Hold
 from makoredis.cluster.node import open_node
 from makoredis.cluster.settings import NodeSettings
-from makoredis.cluster.state.log_retention import Hold
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import Hooks
 from makoredis.server.server import Server

@@ -12,7 +12,7 @@ from random import Random
 from typing import Any
 from unittest.mock import patch
 
-from makoredis.cluster.state import page_store
+from makoredis.cluster.stored import page_store
 from makoredis.data.slots import slot_of
 from makoredis.server.sessions.modes import Port
 from tests.sim.cluster.cold import everything_cold

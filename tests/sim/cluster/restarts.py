@@ -4,8 +4,8 @@ A real restart shows a wrong checkpoint only if it comes before the next one, wh
 """
 
 from makoredis.base.record import wire_encode
-from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.state.loading import load_replica
+from makoredis.cluster.stored.loading import load_replica
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.consensus.types import EntryKind
 from makoredis.data.digest import key_terms, total
 from makoredis.data.keyspace import Keyspace
@@ -14,9 +14,9 @@ from makoredis.storage.layout import checkpoint_key
 from makoredis.storage.log import read_entries
 from makoredis.storage.state import StateTable, load_checkpoint
 from makoredis.txn.entries import decode_payload
-from makoredis.txn.state.checkpoint import known_facts
-from makoredis.txn.state.follower import replica_of
-from makoredis.txn.state.replica import LoggedTransaction
+from makoredis.txn.follower import replica_of
+from makoredis.txn.replica.checkpoint import known_facts
+from makoredis.txn.replica.replica import LoggedTransaction
 from makoredis.txn.watermark.tracker import Knowledge
 
 END_OF_TIME = 1 << 61

@@ -17,7 +17,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from random import Random
 
-from makoredis.cluster.membership.members import placement_of
+from makoredis.cluster.topology.members import placement_of
 from tests.sim.cluster.sockets import ClientSocket, PeerSocket
 from tests.sim.cluster.world import MS, Connection, World, in_turn
 

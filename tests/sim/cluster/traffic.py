@@ -10,8 +10,8 @@ from random import Random
 from typing import Any
 
 from makoredis.base.record import wire_encode
+from makoredis.cluster.log.hold import Hold
 from makoredis.cluster.net.messages import Consensus
-from makoredis.cluster.state.log_retention import Hold
 from makoredis.consensus.core import ElectionRule
 from makoredis.server.transfer.archives import FIRST_LOOK_SECONDS, HoldRequest
 from tests.sim.cluster.world import MS, Client, World, replies

@@ -1,6 +1,6 @@
 """Checkpoints of simulated nodes: written key by key while transactions go on, and all that survives a crash.
 
-As in `makoredis.cluster.state.checkpointer` there are full ones and incremental ones.
+As in `makoredis.cluster.checkpoints.checkpointer` there are full ones and incremental ones.
 """
 
 from dataclasses import dataclass, field
@@ -8,11 +8,11 @@ from random import Random
 from typing import Any
 
 from makoredis.base.record import wire_encode
-from makoredis.cluster.state.capture import without_undecided
+from makoredis.cluster.checkpoints.capture import without_undecided
 from makoredis.data.encoding import decode_value, encode_value
 from makoredis.data.keyspace import Keyspace
-from makoredis.txn.state.checkpoint import decode_checkpoint, finish, is_settled, keeps_stragglers, tell_known
-from makoredis.txn.state.replica import Replica
+from makoredis.txn.replica.checkpoint import decode_checkpoint, finish, is_settled, keeps_stragglers, tell_known
+from makoredis.txn.replica.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
 
 Rows = dict[bytes, tuple[int, bytes | None]]

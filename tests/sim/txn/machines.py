@@ -4,9 +4,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from makoredis.txn.coordinator.coordinator import Coordinator
+from makoredis.txn.follower import Snapshot
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.recovery import recover
-from makoredis.txn.state.follower import Snapshot
 from makoredis.txn.watermark.tracker import Knowledge
 
 

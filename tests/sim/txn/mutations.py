@@ -5,14 +5,14 @@ from typing import Any
 
 from makoredis.base.errors import Fatal
 from makoredis.txn.coordinator.coordinator import Coordinator
-from makoredis.txn.dedup.table import AskedLast
 from makoredis.txn.entries import ClosedEpochs
+from makoredis.txn.follower import Snapshot
 from makoredis.txn.gate import Gate
-from makoredis.txn.messages import Commit, Prepare, Watermark
+from makoredis.txn.messages import Commit, Prepare
+from makoredis.txn.replica.dedup_table import AskedLast
 from makoredis.txn.shard.commit.inquiry import Inquiry
 from makoredis.txn.shard.commit.ordering import Ordering
 from makoredis.txn.shard.commit.two_phase import TwoPhaseCommit
-from makoredis.txn.shard.commit.undecided import Stage
 from makoredis.txn.shard.commit.voting import Voting
 from makoredis.txn.shard.held import Held, Waiting
 from makoredis.txn.shard.in_place import InPlace
@@ -21,7 +21,8 @@ from makoredis.txn.shard.order import Order
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.pending import PendingList
 from makoredis.txn.shard.recovery import recover
-from makoredis.txn.state.follower import Snapshot
+from makoredis.txn.shard.undecided import Stage
+from makoredis.txn.watermark.messages import Watermark
 from makoredis.txn.watermark.tracker import Knowledge
 from tests.sim.txn.machines import Machines
 

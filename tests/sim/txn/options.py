@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from makoredis.txn.state.follower import PATIENCE_SECONDS
+from makoredis.txn.follower import PATIENCE_SECONDS
 
 
 @dataclass(slots=True)

@@ -12,8 +12,8 @@ from unittest import mock
 from makoredis.txn import timing
 from makoredis.txn.coordinator.attempt import Finished, Verdict
 from makoredis.txn.dedup.records import RequestRecord
+from makoredis.txn.replica import replica
 from makoredis.txn.shard.output import Reply
-from makoredis.txn.state import replica
 from tests.sim.txn.checkers import check
 from tests.sim.txn.machines import Machines
 from tests.sim.txn.registers import check_registers

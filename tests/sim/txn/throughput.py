@@ -15,7 +15,7 @@ from itertools import accumulate
 from random import Random
 from typing import Any
 
-from makoredis.cluster.group.distance import FAR_SECONDS
+from makoredis.cluster.log.distance import FAR_SECONDS
 from makoredis.txn.coordinator.attempt import Phase, Verdict
 from makoredis.txn.coordinator.coordinator import Coordinator
 from makoredis.txn.dedup.records import RequestRecord

@@ -9,8 +9,8 @@ from typing import Any
 from makoredis.data.access import Access
 from makoredis.data.effects import Effect, ListPush, SetString
 from makoredis.data.keyspace import Keyspace
+from makoredis.txn.follower import Snapshot
 from makoredis.txn.messages import KeyLock, Part, WatchedKey
-from makoredis.txn.state.follower import Snapshot
 
 START_BALANCE = 100
 ACCOUNTS = 2

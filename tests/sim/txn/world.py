@@ -17,10 +17,10 @@ from makoredis.txn.dedup.sessions import Interval, Intervals
 from makoredis.txn.entries import decode_payload
 from makoredis.txn.gate import Gate
 from makoredis.txn.messages import Aborted, Commit, Committed, Message, Part, Prepared, Proposed, Refused
+from makoredis.txn.replica.replica import Replica
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.state import RESOLVE_AFTER_US
-from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
 from tests.sim.txn.checkpoints import Capture, Saved
 from tests.sim.txn.in_place import Waiter, ask_again, is_alone, run_elsewhere, run_in_place, run_together, wait_at

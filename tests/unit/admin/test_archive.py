@@ -12,16 +12,16 @@ import yaml
 from makoredis.admin.ctl import options
 from makoredis.base.record import changed, wire_encode
 from makoredis.client.wire import Failed
-from makoredis.cluster.directory.shard_set import ShardSet, Tombstone, first_set
-from makoredis.cluster.state.backup import FORMAT_VERSION, BackupHead, ShardPart, beginning
-from makoredis.cluster.state.frames import ending
-from makoredis.cluster.state.log_retention import KeptLog
+from makoredis.cluster.checkpoints.backup import FORMAT_VERSION, BackupHead, ShardPart, beginning
+from makoredis.cluster.checkpoints.frames import ending
+from makoredis.cluster.checkpoints.log_retention import KeptLog
+from makoredis.cluster.topology.shard_set import ShardSet, Tombstone, first_set
 from makoredis.copying.archive.archive import Archive
 from makoredis.copying.archive.follower import Follower, Gap
 from makoredis.copying.archive.format import Chain, Cursor, Flush, FullBackup, Manifest, Position, Segment, piece_name
 from makoredis.copying.archive.moments import duration_us, moment_text, parse_moment
 from makoredis.copying.archive.pruning import garbage_among, pruned
-from makoredis.copying.archive.replay import Replay
+from makoredis.copying.archive.replay import ArchivedMoment
 from makoredis.copying.archive.sealing import Damaged, read_key, seal, unseal
 from makoredis.copying.archive.stores import DirectoryStore
 from makoredis.copying.spool import Spool
@@ -29,7 +29,7 @@ from makoredis.data.effects import SetString
 from makoredis.server.transfer.archives import Description, Entries, ReadRequest
 from makoredis.txn.encoding import encode_payload
 from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord
-from makoredis.txn.messages import Watermark
+from makoredis.txn.watermark.messages import Watermark
 
 MOMENT = 1_798_364_467_250_000
 KEY = bytes(range(32))
@@ -195,7 +195,7 @@ def test_a_replay_leaves_out_what_is_void_later_or_of_a_removed_shard(tmp_path: 
         archive.write(manifest.segment_name(number), wire_encode(segment))
 
     with closing(Spool()) as spool:
-        replay = Replay(BytesIO(), spool, 20, lambda size: None)
+        replay = ArchivedMoment(BytesIO(), spool, 20, lambda size: None)
         replay.download(archive, manifest, full)
         keys = [key for space in replay.backup.pieces() for key in list(space.by_id[0].keys())]
     assert keys == [b"final", b"added"]

@@ -13,7 +13,7 @@ from makoredis.client.wire import Failed
 from makoredis.copying.archive import clock
 from makoredis.copying.archive.clock import Reading, elapsed_us, timestamp_of, with_reading
 from makoredis.copying.archive.format import Chain, FullBackup, Manifest, Segment
-from makoredis.copying.archive.replay import Replay
+from makoredis.copying.archive.replay import ArchivedMoment
 from makoredis.copying.spool import Spool
 
 SECOND, START = 10**6, 1_700_000_000 * 10**6
@@ -99,10 +99,10 @@ def test_a_long_lead_keeps_the_manifest_small_and_its_time_counts(monkeypatch):
 
 
 def test_an_archive_without_readings_refuses_a_moment_before_a_segment_of_the_future(monkeypatch):
-    monkeypatch.setattr(Replay, "_download_backup", Mock())
-    monkeypatch.setattr(Replay, "backup", MagicMock(), raising=False)
+    monkeypatch.setattr(ArchivedMoment, "_download_backup", Mock())
+    monkeypatch.setattr(ArchivedMoment, "backup", MagicMock(), raising=False)
     archive = Mock(read_all=lambda names: [wire_encode(Segment(time.time_ns() // 1000 + 3600 * SECOND, {}, []))])
     with closing(Spool()) as spool:
-        assert Replay(BytesIO(), spool, START, int).download(archive, EMPTY, EMPTY.backups[0])
+        assert ArchivedMoment(BytesIO(), spool, START, int).download(archive, EMPTY, EMPTY.backups[0])
         with pytest.raises(Failed, match="clock has jumped"):
-            Replay(BytesIO(), spool, START + 1, int).download(archive, EMPTY, EMPTY.backups[0])
+            ArchivedMoment(BytesIO(), spool, START + 1, int).download(archive, EMPTY, EMPTY.backups[0])

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from makoredis.base.record import wire_encode
-from makoredis.cluster.state.backup import NUMBER
+from makoredis.cluster.checkpoints.backup import NUMBER
 from makoredis.consensus.types import EntryKind
 from makoredis.copying.loader import replay
 from makoredis.storage.state import TOMBSTONE

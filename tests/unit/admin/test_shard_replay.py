@@ -20,7 +20,7 @@ from makoredis.server.transfer.standby_position import POSITION_KEY
 from makoredis.storage.blocks import Head, block_row
 from makoredis.storage.state import TOMBSTONE
 from makoredis.txn.entries import EntryPayload, TransactionRecord
-from makoredis.txn.state.checkpoint import ShardCheckpoint
+from makoredis.txn.replica.checkpoint import ShardCheckpoint
 from makoredis.txn.watermark.tracker import Knowledge
 from tests.sim.marks import reaches
 

@@ -34,7 +34,7 @@ def test_a_definition_stays_for_other_sources(monkeypatch, write, others):
     monkeypatch.setattr(takeover, "Evictions", Mock())
     monkeypatch.setattr(takeover, "SourceKeys", lambda _: Mock(first_foreign=lambda *_: None))
     source = Address("127.0.0.1", 1, "default", "")
-    tool = replay.Replay(source, "Redis")
+    tool = replay.HistoryWriter(source, "Redis")
     tool.claim = claim = takeover.Claim(target, source, 0, bool)
     claim._is_cluster = "master" in others
     own = changed(claim._own, slots=LOW if claim._is_cluster else scope.ALL_SLOTS, is_shared=others == "independent")

@@ -2,18 +2,18 @@
 
 import pytest
 
-from makoredis.cluster.state import block_capture
-from makoredis.cluster.state.block_capture import BlockCapture
-from makoredis.cluster.state.loading import ShardLoader
+from makoredis.cluster.checkpoints import block_capture
+from makoredis.cluster.checkpoints.block_capture import BlockCapture
+from makoredis.cluster.stored.loading import ShardLoader
 from makoredis.data import blocks
 from makoredis.data.slot_table import position_of
 from makoredis.data.stored_ids import StoredIds
 from makoredis.storage import blocks as stored_blocks
 from makoredis.storage import state
 from makoredis.storage.state import CheckpointWriter
-from makoredis.txn.shard.write_times import WriteTimes
-from makoredis.txn.state import rows
-from makoredis.txn.state.rows import BlockTimes
+from makoredis.txn.replica import rows
+from makoredis.txn.replica.rows import BlockTimes
+from makoredis.txn.replica.write_times import WriteTimes
 from tests.sim.marks import reaches
 from tests.unit.cluster.test_blocks import filled, settled, tiny_blocks  # noqa: F401 - a fixture
 from tests.unit.cluster.test_large_collections import Shard as World

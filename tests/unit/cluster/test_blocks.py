@@ -10,7 +10,7 @@ from makoredis.storage import state
 from makoredis.storage.blocks import BLOCK, head_of
 from makoredis.storage.layout import shard_range
 from makoredis.storage.state import StateTable
-from makoredis.txn.state import replica
+from makoredis.txn.replica import replica
 from tests.unit.cluster.test_large_collections import Shard as World
 from tests.unit.cluster.test_shard_checkpointer import SHARD, crash_everywhere
 from tests.unit.cluster.world import write_no_blocks

@@ -1,8 +1,8 @@
 """History stays within its budget, and forgetting it loses nothing."""
 
-from makoredis.cluster.state.budget import GROUP_BYTES_MIN, UNLIMITED, budget_for
+from makoredis.cluster.log.budget import GROUP_BYTES_MIN, UNLIMITED, budget_for
 from makoredis.data.effects import Delete
-from makoredis.txn.shard.write_times import WriteTimes
+from makoredis.txn.replica.write_times import WriteTimes
 
 MB = 1 << 20
 

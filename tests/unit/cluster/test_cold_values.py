@@ -6,10 +6,10 @@ from types import SimpleNamespace
 import pytest
 
 from makoredis.base.errors import ClientError, Unreadable
-from makoredis.cluster.state import cold_rows
-from makoredis.cluster.state.checkpointer import ShardCheckpointer
-from makoredis.cluster.state.cold_rows import ColdReads, attach
-from makoredis.cluster.state.loading import load_replica
+from makoredis.cluster.checkpoints.checkpointer import ShardCheckpointer
+from makoredis.cluster.stored import cold_rows
+from makoredis.cluster.stored.cold_rows import ColdReads, attach
+from makoredis.cluster.stored.loading import load_replica
 from makoredis.data import cold, sizes
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
@@ -18,7 +18,7 @@ from makoredis.data.encoding import encode_value
 from makoredis.data.keyspace import Cold, Keyspace
 from makoredis.storage.layout import shard_range
 from makoredis.txn.entries import decode_payload
-from makoredis.txn.state.checkpoint import is_settled
+from makoredis.txn.replica.checkpoint import is_settled
 from tests.unit.cluster import test_shard_checkpointer as plain
 from tests.unit.cluster.test_shard_checkpointer import SHARD
 from tests.unit.cluster.world import COMMANDS, DATABASES, NOW_MS, FakeStore, keys_of, state_of
@@ -34,7 +34,7 @@ def cold_start(monkeypatch):
         return load_replica(engine, table, space, *arguments)
 
     monkeypatch.setattr(plain, "load_replica", load)
-    monkeypatch.setattr("makoredis.cluster.state.loading.VALUE_BYTES_MIN", 0)
+    monkeypatch.setattr("makoredis.cluster.stored.loading.VALUE_BYTES_MIN", 0)
     monkeypatch.setattr(sizes, "VALUE_BYTES_MIN", 0)
     monkeypatch.setattr(sizes, "LARGE_LENGTH", 4)
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from makoredis.cluster.state import budget
-from makoredis.cluster.state.budget import budget_for
+from makoredis.cluster.log import budget
+from makoredis.cluster.log.budget import budget_for
 from makoredis.storage.layout import shard_range
 from tests.unit.cluster.test_shard_checkpointer import SHARD, World
 

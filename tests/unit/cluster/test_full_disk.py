@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from makoredis.base.ids import NodeId
-from makoredis.cluster.full_disk import (
+from makoredis.cluster.group.full_disk import (
     ASK_SECONDS_MAX,
     DISK_FULL_TEXT,
     DISK_LOW_TEXT,

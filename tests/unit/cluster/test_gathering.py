@@ -1,6 +1,6 @@
 """The next entry waits for clients who were just answered, and not for those who don't come back."""
 
-from makoredis.cluster.group.commit_delay import PAUSE_ENTRIES_MAX, PAUSES_MAX, Gathering
+from makoredis.cluster.log.commit_delay import PAUSE_ENTRIES_MAX, PAUSES_MAX, Gathering
 
 
 def gathering() -> Gathering:

@@ -4,8 +4,8 @@ from unittest.mock import Mock
 
 from makoredis.base.clock import Skew
 from makoredis.base.ids import ShardId
-from makoredis.cluster.group.loader import GATHER_SECONDS
-from makoredis.cluster.membership.growth import grow
+from makoredis.cluster.changes.growth import grow
+from makoredis.cluster.hosting.loader import GATHER_SECONDS
 from makoredis.cluster.node import open_node
 from makoredis.cluster.settings import NodeSettings
 from makoredis.consensus.types import Configuration

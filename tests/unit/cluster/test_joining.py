@@ -3,9 +3,8 @@
 import pytest
 
 from makoredis.base.errors import ClientError
-from makoredis.cluster.directory.shard_set import first_set
-from makoredis.cluster.membership.joining import Request, founded, joined, roster
-from makoredis.cluster.membership.members import (
+from makoredis.cluster.topology.joining import Request, founded, joined, roster
+from makoredis.cluster.topology.members import (
     leaving,
     located,
     notes_of,
@@ -15,6 +14,7 @@ from makoredis.cluster.membership.members import (
     wanted_members,
     with_shards,
 )
+from makoredis.cluster.topology.shard_set import first_set
 from makoredis.consensus.types import Configuration
 from makoredis.placement.model import Labels
 

@@ -1,7 +1,7 @@
 """The disk as several shards' logs see it."""
 
-from makoredis.cluster.group.batched_disk import JointDisk
-from makoredis.cluster.group.log_owner import Written
+from makoredis.cluster.log.batched_disk import JointDisk
+from makoredis.cluster.log.log_owner import Written
 from makoredis.storage.engine import Ops
 
 

@@ -14,7 +14,7 @@ from makoredis.storage.engine import ops_size
 from makoredis.storage.layout import shard_range
 from makoredis.storage.state import FIRST_PART, NEXT_PART, StateTable
 from makoredis.txn.entries import decode_payload
-from makoredis.txn.state import journal
+from makoredis.txn.replica import journal
 from tests.unit.cluster.test_shard_checkpointer import SHARD, World, crash_everywhere
 
 FILL = {

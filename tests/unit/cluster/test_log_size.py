@@ -2,7 +2,7 @@
 
 from random import Random
 
-from makoredis.cluster.group.log_size import RUN_BYTES_MIN, RUN_SHARE, LogSize
+from makoredis.cluster.log.log_size import RUN_BYTES_MIN, RUN_SHARE, LogSize
 
 
 def test_what_is_behind_a_cut_still_counts() -> None:

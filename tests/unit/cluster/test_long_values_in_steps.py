@@ -13,9 +13,9 @@ from makoredis.data.frozen_buffers import PIECE_BYTES
 from makoredis.data.json_text import encode
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb.decode import read_value
-from makoredis.data.rdb.reader import Reader
 from makoredis.data.rdb.steps import value_pieces
 from makoredis.data.rdb.types import VERSION_MAX
+from makoredis.data.rdb_io.reader import Reader
 from tests.unit.cluster.world import NOW_MS, World
 
 MANY = " ".join(f"{number} m{number}" for number in range(12_000))

@@ -4,7 +4,7 @@ import pytest
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
-from makoredis.cluster.membership.members import (
+from makoredis.cluster.topology.members import (
     added,
     drained,
     following,

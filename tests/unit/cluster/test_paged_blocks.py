@@ -14,7 +14,7 @@ from makoredis.data.resting import compression, page, table
 from makoredis.data.resting.records import IS_COMPRESSED
 from makoredis.data.slot_table import POSITION_MAX, position_of
 from makoredis.storage.blocks import BLOCK
-from makoredis.txn.state import rows
+from makoredis.txn.replica import rows
 from tests.recount import check_counts
 from tests.unit.cluster import test_block_rules as rules
 from tests.unit.cluster import test_shard_checkpointer

@@ -5,12 +5,13 @@ from random import Random
 import pytest
 
 from makoredis.base.errors import TooLarge, Unreadable
+from makoredis.cluster.checkpoints import row_capture
+from makoredis.cluster.checkpoints.checkpointer import ShardCheckpointer
 from makoredis.cluster.jobs import Slice
-from makoredis.cluster.state import page_store, row_capture
-from makoredis.cluster.state.checkpointer import ShardCheckpointer
-from makoredis.cluster.state.cold_rows import ColdReads, attach
-from makoredis.cluster.state.loading import load_replica
-from makoredis.cluster.state.page_store import PageStore
+from makoredis.cluster.stored import page_store
+from makoredis.cluster.stored.cold_rows import ColdReads, attach
+from makoredis.cluster.stored.loading import load_replica
+from makoredis.cluster.stored.page_store import PageStore
 from makoredis.data import parts
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig

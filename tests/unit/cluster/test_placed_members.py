@@ -4,8 +4,7 @@ import pytest
 
 from makoredis.base.errors import ClientError
 from makoredis.base.record import changed
-from makoredis.cluster.directory.shard_set import first_set, grown
-from makoredis.cluster.membership.members import (
+from makoredis.cluster.topology.members import (
     added,
     completed,
     first_group,
@@ -21,6 +20,7 @@ from makoredis.cluster.membership.members import (
     with_placement,
     with_shards,
 )
+from makoredis.cluster.topology.shard_set import first_set, grown
 from makoredis.consensus.types import Configuration
 from makoredis.placement.initial import first_placement
 from makoredis.placement.model import Labels

@@ -1,6 +1,6 @@
 """As of when a follower has everything."""
 
-from makoredis.cluster.watermark.recency import Recency
+from makoredis.cluster.transactions.recency import Recency
 
 
 def test_who_has_everything_is_as_recent_as_the_last_word() -> None:

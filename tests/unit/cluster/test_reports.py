@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 from makoredis.base.ids import Index, NodeId, ShardId, Term
-from makoredis.cluster.membership.members import with_placement
-from makoredis.cluster.reports import LEADERLESS_SECONDS, CatchingUp, GroupReports
+from makoredis.cluster.topology.members import with_placement
+from makoredis.cluster.topology.reports import LEADERLESS_SECONDS, CatchingUp, GroupReports
 from makoredis.consensus.core import Status
 from makoredis.consensus.types import Configuration, Role
 from makoredis.placement.model import Placement, Repair

@@ -12,12 +12,12 @@ import pytest
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import Index, NodeId, ShardId, Term
-from makoredis.cluster.group.log_size import LogSize
+from makoredis.cluster.checkpoints.checkpointer import ShardCheckpointer
+from makoredis.cluster.checkpoints.keepers import Keepers
 from makoredis.cluster.jobs import Jobs
-from makoredis.cluster.state.budget import CHANGED_KEY_BYTES, Budget
-from makoredis.cluster.state.checkpointer import ShardCheckpointer
-from makoredis.cluster.state.keepers import Keepers
-from makoredis.cluster.state.loading import leftovers, load_replica
+from makoredis.cluster.log.budget import CHANGED_KEY_BYTES, Budget
+from makoredis.cluster.log.log_size import LogSize
+from makoredis.cluster.stored.loading import leftovers, load_replica
 from makoredis.consensus.types import Configuration
 from makoredis.data import blocks
 from makoredis.data.keyspace import Keyspace
@@ -25,12 +25,12 @@ from makoredis.storage.blocks import BLOCK
 from makoredis.storage.layout import shard_range
 from makoredis.storage.state import TOMBSTONE, StateTable
 from makoredis.txn.entries import ClosedEpochs, decode_payload
-from makoredis.txn.messages import Watermark
+from makoredis.txn.follower import Snapshot
+from makoredis.txn.replica.checkpoint import ShardCheckpoint, decode_checkpoint
+from makoredis.txn.replica.replica import Replica
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.recovery import recover
-from makoredis.txn.state.checkpoint import ShardCheckpoint, decode_checkpoint
-from makoredis.txn.state.follower import Snapshot
-from makoredis.txn.state.replica import Replica
+from makoredis.txn.watermark.messages import Watermark
 from makoredis.txn.watermark.tracker import Knowledge
 from tests.unit.cluster.world import COMMANDS, DATABASES, NOW_MS, FakeDisk, FakeStore, MemoryEngine, state_of
 
@@ -188,7 +188,7 @@ def _no_program(access: object, operation: bytes) -> bytes:
 
 
 def test_many_changed_keys_begin_a_checkpoint_however_short_the_log_is(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("makoredis.cluster.state.checkpointer.CHANGED_KEYS_MAX", 2)
+    monkeypatch.setattr("makoredis.cluster.checkpoints.checkpointer.CHANGED_KEYS_MAX", 2)
     world = World()
     world.do("MSET a 1 b 1 c 1")
     world.release()
@@ -201,7 +201,7 @@ def test_many_changed_keys_begin_a_checkpoint_however_short_the_log_is(monkeypat
 
 
 def test_keys_that_change_during_a_checkpoint_are_its_debt(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("makoredis.cluster.state.checkpointer.CHANGED_KEYS_MAX", 2)
+    monkeypatch.setattr("makoredis.cluster.checkpoints.checkpointer.CHANGED_KEYS_MAX", 2)
     world = World()
     world.do("SET a 1")
     world.release()

@@ -6,18 +6,18 @@ from typing import Any
 
 from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.base.record import wire_encode
-from makoredis.cluster.group.log_owner import Host
 from makoredis.cluster.group.replica import Roster, ShardReplica
+from makoredis.cluster.log.log_owner import Host
 from makoredis.consensus.ready import Ready
 from makoredis.consensus.types import Configuration, Entry, EntryKind, SnapshotMetadata
 from makoredis.data.effects import SetString
 from makoredis.data.keyspace import Keyspace
 from makoredis.txn.encoding import encode_payload
 from makoredis.txn.entries import EntryPayload, TransactionRecord
-from makoredis.txn.messages import Watermark
-from makoredis.txn.state.checkpoint import ShardCheckpoint
-from makoredis.txn.state.follower import Snapshot
-from makoredis.txn.state.replica import Replica
+from makoredis.txn.follower import Snapshot
+from makoredis.txn.replica.checkpoint import ShardCheckpoint
+from makoredis.txn.replica.replica import Replica
+from makoredis.txn.watermark.messages import Watermark
 from makoredis.txn.watermark.tracker import Knowledge
 
 SHARD, OTHER = ShardId(1), ShardId(2)

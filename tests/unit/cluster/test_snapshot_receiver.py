@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from makoredis.base.ids import Index, NodeId, ShardId, Term
+from makoredis.cluster.checkpoints.checkpointer import ShardCheckpointer
+from makoredis.cluster.checkpoints.snapshots.receiver import SnapshotReceiver
+from makoredis.cluster.checkpoints.snapshots.spool import FILE_BYTES
 from makoredis.cluster.jobs import Slice
-from makoredis.cluster.state.checkpointer import ShardCheckpointer
-from makoredis.cluster.state.snapshots.receiver import SnapshotReceiver
-from makoredis.cluster.state.snapshots.spool import FILE_BYTES
 from makoredis.consensus.core import ChunkWrite
 from makoredis.consensus.types import Configuration, SnapshotMetadata
 from makoredis.storage.engine import Engine, LevelDbEngine

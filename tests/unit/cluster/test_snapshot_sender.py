@@ -7,7 +7,7 @@ from typing import Any, cast
 import pytest
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.state.snapshots import SnapshotSender
+from makoredis.cluster.checkpoints.snapshots import SnapshotSender
 from makoredis.consensus.core import ChunkRequest
 from makoredis.storage.engine import Engine, LevelDbEngine
 from makoredis.storage.errors import DiskFull

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from makoredis.base.ids import Index, ShardId, Slot, Term
-from makoredis.cluster.state.snapshot_stream import StreamWriter, read_stream
+from makoredis.cluster.checkpoints.snapshot_stream import StreamWriter, read_stream
 from makoredis.consensus.types import Configuration, SnapshotMetadata
 from makoredis.storage.errors import Damaged
 from makoredis.storage.state import PIECE_BYTES_MAX, TOMBSTONE, Row, StateTable
@@ -93,7 +93,7 @@ def test_every_flipped_byte_and_every_cut_is_noticed(tmp_path: Path) -> None:
 
 
 def test_another_version_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("makoredis.cluster.state.snapshot_stream.STREAM_VERSION", 99)
+    monkeypatch.setattr("makoredis.cluster.checkpoints.snapshot_stream.STREAM_VERSION", 99)
     newer = b"".join(chunks(ROWS, 1000))
     monkeypatch.undo()
     with pytest.raises(Damaged, match="version 99"):

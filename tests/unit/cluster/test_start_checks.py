@@ -4,8 +4,8 @@ import pytest
 
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
-from makoredis.cluster.membership.members import located
-from makoredis.cluster.start_checks import check_members
+from makoredis.cluster.topology.members import located
+from makoredis.cluster.topology.start_checks import check_members
 from makoredis.consensus.types import Configuration
 
 ALL = (NodeId(1), NodeId(2), NodeId(3))

@@ -1,6 +1,6 @@
 """What a disk has that is synced now and then."""
 
-from makoredis.cluster.group.synced_index import SyncedIndex
+from makoredis.cluster.log.synced_index import SyncedIndex
 
 
 def test_only_what_was_there_before_a_sync_counts() -> None:

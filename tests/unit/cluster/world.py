@@ -15,11 +15,11 @@ from sortedcontainers import SortedDict
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
 from makoredis.base.levels import LEVEL_MAX
-from makoredis.cluster.group.log_owner import Host, Written
+from makoredis.cluster.checkpoints.checkpointer import ShardCheckpointer
 from makoredis.cluster.group.replica import Roster, ShardReplica
 from makoredis.cluster.jobs import Slice
-from makoredis.cluster.state.checkpointer import ShardCheckpointer
-from makoredis.cluster.state.loading import leftovers, load_replica
+from makoredis.cluster.log.log_owner import Host, Written
+from makoredis.cluster.stored.loading import leftovers, load_replica
 from makoredis.commands.registry import WouldBlock, load
 from makoredis.consensus.core import CoreConfig
 from makoredis.consensus.raft import Raft
@@ -31,7 +31,7 @@ from makoredis.storage.engine import Ops, ops_size
 from makoredis.storage.layout import FORMAT_VERSION
 from makoredis.storage.log import load_hard_states, load_log
 from makoredis.storage.state import StateTable
-from makoredis.txn.state.follower import Snapshot
+from makoredis.txn.follower import Snapshot
 from makoredis.txn.watermark.tracker import Knowledge
 
 SHARD = ShardId(1)

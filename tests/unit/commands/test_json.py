@@ -18,8 +18,8 @@ from makoredis.data.access import Access
 from makoredis.data.effects import decode_effects
 from makoredis.data.encoding import encode_value
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.payload import dump, restore
+from makoredis.data.rdb_io.errors import BadFormat
 from makoredis.data.values import Document
 from resp.encode import encode
 

@@ -10,8 +10,8 @@ from makoredis.commands.table import TABLE
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.payload import dump, restore
+from makoredis.data.rdb_io.errors import BadFormat
 from makoredis.data.values import ModuleValue
 from makoredis.data.values.bloom_filter import BloomFilter
 from makoredis.data.values.module import TABLE_BYTES_MAX

@@ -14,8 +14,8 @@ from makoredis.data.values import Hash
 from makoredis.search.definition import Attribute, Definition, Kind
 from makoredis.search.matching import Matching
 from makoredis.search.query.nodes import Range
+from makoredis.txn.replica.replica import Replica
 from makoredis.txn.shard.recovery import recover
-from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
 from tests.unit.txn.test_recovery import program
 

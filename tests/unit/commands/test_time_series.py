@@ -18,7 +18,7 @@ from makoredis.data.access import Access
 from makoredis.data.config import Compaction
 from makoredis.data.encoding import decode_value, encode_value
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.rdb.errors import BadFormat
+from makoredis.data.rdb_io.errors import BadFormat
 from resp.decode import decode
 from resp.encode import encode
 from resp.replies import Double, Error, Map, SetReply, Simple

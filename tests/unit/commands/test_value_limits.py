@@ -14,8 +14,8 @@ from makoredis.data.config import DataConfig
 from makoredis.data.json_text import DEPTH_MAX, encode, parse
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb import types
-from makoredis.data.rdb.documents import read_cbor
 from makoredis.data.rdb.payload import dump
+from makoredis.data.rdb_io.documents import read_cbor
 from makoredis.data.values import Hash, SortedSet
 from makoredis.data.values.bloom_filter import BloomFilter
 from makoredis.data.values.cuckoo_filter import CuckooFilter

@@ -16,10 +16,10 @@ from makoredis.data.config import DataConfig
 from makoredis.data.effects import decode_effects
 from makoredis.data.encoding import decode_value, encode_value
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.rdb.module import ModuleReader, ModuleWriter
 from makoredis.data.rdb.payload import dump, restore
-from makoredis.data.rdb.reader import Reader
-from makoredis.data.rdb.writer import Writer
+from makoredis.data.rdb_io.module import ModuleReader, ModuleWriter
+from makoredis.data.rdb_io.reader import Reader
+from makoredis.data.rdb_io.writer import Writer
 from makoredis.data.values import Stream
 from makoredis.search.catalog import definitions
 from makoredis.search.rdb.decode import read_section

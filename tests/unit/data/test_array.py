@@ -13,9 +13,9 @@ from makoredis.data.encoding import decode_value, encode_value
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb import payload, types
 from makoredis.data.rdb.decode import read_value
-from makoredis.data.rdb.errors import BadFormat
-from makoredis.data.rdb.reader import Reader
 from makoredis.data.rdb.steps import value_pieces
+from makoredis.data.rdb_io.errors import BadFormat
+from makoredis.data.rdb_io.reader import Reader
 from makoredis.data.values.array import INDEX_MAX, SLICE_SIZE, Array, array_of
 from tests.compat.harness import InProcessSide, arguments
 

@@ -8,11 +8,12 @@ import pytest
 
 from makoredis.data.config import DataConfig
 from makoredis.data.copying import copy_value
-from makoredis.data.rdb.errors import BadFormat
-from makoredis.data.rdb.module import ModuleReader, ModuleWriter, read_module, skip_content, write_module
+from makoredis.data.rdb.module_values import read_module, write_module
 from makoredis.data.rdb.payload import dump, restore
-from makoredis.data.rdb.reader import Reader
-from makoredis.data.rdb.writer import Writer
+from makoredis.data.rdb_io.errors import BadFormat
+from makoredis.data.rdb_io.module import ModuleReader, ModuleWriter, skip_content
+from makoredis.data.rdb_io.reader import Reader
+from makoredis.data.rdb_io.writer import Writer
 from makoredis.data.values import MODULE_TYPES, ModuleValue
 
 

@@ -13,7 +13,7 @@ from makoredis.data.digest import key_terms, total
 from makoredis.data.encoding import encode_value
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB
-from makoredis.txn.state.journal import Journals
+from makoredis.txn.replica.journal import Journals
 from tests.unit.cluster.test_large_collections import FILL, change
 from tests.unit.cluster.world import COMMANDS
 

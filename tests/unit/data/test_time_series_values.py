@@ -10,10 +10,10 @@ from hypothesis import strategies as st
 
 from makoredis.data.copying import copy_value
 from makoredis.data.encoding import decode_value, encode_value
-from makoredis.data.rdb.errors import BadFormat
-from makoredis.data.rdb.gorilla import decompress
-from makoredis.data.rdb.module import ModuleWriter
-from makoredis.data.rdb.writer import Writer
+from makoredis.data.rdb_io.errors import BadFormat
+from makoredis.data.rdb_io.gorilla import decompress
+from makoredis.data.rdb_io.module import ModuleWriter
+from makoredis.data.rdb_io.writer import Writer
 from makoredis.data.values import TimeSeries
 from makoredis.data.values.time_series import Rule, Settings
 

@@ -3,12 +3,12 @@
 import numpy as np
 import pytest
 
-from makoredis.data import vectors
 from makoredis.data.config import DataConfig
-from makoredis.data.rdb.errors import BadFormat, EmptyCollection
-from makoredis.data.rdb.module import ModuleWriter
 from makoredis.data.rdb.payload import dump, restore
-from makoredis.data.rdb.writer import Writer
+from makoredis.data.rdb_io.errors import BadFormat, EmptyCollection
+from makoredis.data.rdb_io.module import ModuleWriter
+from makoredis.data.rdb_io.writer import Writer
+from makoredis.data.values import vectors
 from makoredis.data.values.vector_set import Quantization, Vector, VectorForm, VectorSet
 
 

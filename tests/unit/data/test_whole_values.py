@@ -11,9 +11,9 @@ from makoredis.data.effects import PutValue, decode_effects
 from makoredis.data.effects.bodies import keys
 from makoredis.data.encoding import encode_moved
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.rdb import lzf
-from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.payload import dump
+from makoredis.data.rdb_io import lzf
+from makoredis.data.rdb_io.errors import BadFormat
 from tests.recount import check_counts
 from tests.unit.data.test_packed_index import run
 

@@ -8,7 +8,7 @@ from makoredis.data.effects import DeleteDefinition, PutDefinition
 from makoredis.data.keyspace import Keyspace
 from makoredis.search.catalog import dictionary, dictionary_entry, encode_dictionary
 from makoredis.server.execute.definitions import apply_changes
-from makoredis.txn.shard.definition_times import DefinitionTimes
+from makoredis.txn.replica.definition_times import DefinitionTimes
 
 
 def test_the_deletion_of_a_last_word_is_not_acknowledged_while_the_word_stays():

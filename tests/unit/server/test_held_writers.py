@@ -2,7 +2,7 @@
 
 from unittest.mock import MagicMock
 
-from makoredis.cluster.state.cold_rows import ColdReads
+from makoredis.cluster.stored.cold_rows import ColdReads
 from makoredis.data import paging
 from makoredis.data.keyspace import Database
 from makoredis.data.values import List

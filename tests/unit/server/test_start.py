@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from makoredis.cluster import node
-from makoredis.cluster.group import replay
+from makoredis.cluster.hosting import replay
 from makoredis.cluster.settings import NodeSettings
-from makoredis.cluster.state import loading
+from makoredis.cluster.stored import loading
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import ParameterTable
 from makoredis.server.server import Server

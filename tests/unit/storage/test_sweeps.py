@@ -5,7 +5,7 @@ import threading
 import pytest
 
 from makoredis.base.errors import StorageError
-from makoredis.cluster.state.snapshot_stream import StreamWriter
+from makoredis.cluster.checkpoints.snapshot_stream import StreamWriter
 from makoredis.consensus.types import Configuration, SnapshotMetadata
 from makoredis.storage.engine import BATCH_BYTES, LevelDbEngine
 from makoredis.storage.state import StateTable

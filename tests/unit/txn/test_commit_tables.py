@@ -6,7 +6,7 @@ from makoredis.txn.coordinator import coordinator
 from makoredis.txn.coordinator.attempt import Phase
 from makoredis.txn.messages import CoordinatorMessage, ShardMessage
 from makoredis.txn.shard.commit import two_phase
-from makoredis.txn.shard.commit.undecided import Stage
+from makoredis.txn.shard.undecided import Stage
 
 
 def test_the_coordinators_table_is_total():

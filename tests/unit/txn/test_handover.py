@@ -5,11 +5,11 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import POSITION_MAX, SlotTable, position_of
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.messages import KeyLock, Part, Prepare, Refusal, Refused, Way
+from makoredis.txn.replica.write_times import WriteTimes
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.slot_migration import keys_in
 from makoredis.txn.shard.slot_routing import decode_moved, is_moved
-from makoredis.txn.shard.write_times import WriteTimes
 from makoredis.txn.watermark.tracker import Knowledge
 from tests.unit.txn.test_recovery import leader
 

@@ -5,9 +5,10 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord, decode_payload
 from makoredis.txn.gate import Gate
-from makoredis.txn.messages import Commit, Watermark
+from makoredis.txn.messages import Commit
+from makoredis.txn.replica.replica import Replica
 from makoredis.txn.shard.participant import Participant
-from makoredis.txn.state.replica import Replica
+from makoredis.txn.watermark.messages import Watermark
 from tests.sim.txn.in_place import joint
 from tests.unit.txn.test_participant import ID, fresh, vote
 

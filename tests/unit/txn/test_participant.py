@@ -19,12 +19,12 @@ from makoredis.txn.messages import (
     Query,
     Refusal,
     Refused,
-    Watermark,
     Way,
 )
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.recovery import recover
 from makoredis.txn.timing import QUIET_TICKS
+from makoredis.txn.watermark.messages import Watermark
 from makoredis.txn.watermark.tracker import Knowledge
 from tests.unit.txn.test_recovery import leader, program
 

@@ -7,10 +7,10 @@ from makoredis.data.effects import ListPush
 from makoredis.data.keyspace import Keyspace
 from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord, decode_payload
 from makoredis.txn.messages import KeyLock, Part
+from makoredis.txn.replica.replica import Replica
 from makoredis.txn.shard.output import Reply, Turned
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.recovery import recover
-from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
 
 DEPENDENT = CrossShard((1, 1), [(1, 1, 50)])

@@ -3,7 +3,7 @@
 import pytest
 
 from makoredis.txn.messages import Abort, KeyLock, Part, Prepare, Prepared, Refused, Way
-from makoredis.txn.shard.commit import undecided
+from makoredis.txn.shard import undecided
 from tests.unit.txn.test_participant import fresh
 
 HOUR_US = 3_600_000_000

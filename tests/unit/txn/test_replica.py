@@ -9,14 +9,15 @@ from makoredis.data.effects import ExchangeDatabases, FlushDatabase, ListPush
 from makoredis.data.keyspace import Keyspace
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord
-from makoredis.txn.messages import KeyLock, Part, Watermark
-from makoredis.txn.shard import write_times
+from makoredis.txn.follower import Snapshot
+from makoredis.txn.messages import KeyLock, Part
+from makoredis.txn.replica import write_times
+from makoredis.txn.replica.checkpoint import ShardCheckpoint, decode_checkpoint, finish, tell_known
+from makoredis.txn.replica.replica import STEP_EFFECTS, Replica
+from makoredis.txn.replica.write_times import WriteTimes
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.recovery import recover
-from makoredis.txn.shard.write_times import WriteTimes
-from makoredis.txn.state.checkpoint import ShardCheckpoint, decode_checkpoint, finish, tell_known
-from makoredis.txn.state.follower import Snapshot
-from makoredis.txn.state.replica import STEP_EFFECTS, Replica
+from makoredis.txn.watermark.messages import Watermark
 from makoredis.txn.watermark.tracker import FACTS_KEEP_US, FACTS_MAX, Knowledge
 from tests.unit.txn.test_recovery import DEPENDENT, LOST, program, pushed
 

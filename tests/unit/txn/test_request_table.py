@@ -4,10 +4,10 @@ from random import Random
 
 import pytest
 
-from makoredis.txn.dedup import table as request_table
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord
-from makoredis.txn.dedup.table import AskedLast, ForgetAnswers, RequestTable, answers_of
 from makoredis.txn.entries import TransactionRecord
+from makoredis.txn.replica import dedup_table as request_table
+from makoredis.txn.replica.dedup_table import AskedLast, ForgetAnswers, RequestTable, answers_of
 
 SESSIONS = range(8)
 

@@ -3,8 +3,9 @@
 import pytest
 
 from makoredis.base.record import changed
-from makoredis.txn.messages import Aborted, Answer, Commit, Fate, Query, Watermark
-from makoredis.txn.state.replica import COMMITTED_KEEP_US
+from makoredis.txn.messages import Aborted, Answer, Commit, Fate, Query
+from makoredis.txn.replica.replica import COMMITTED_KEEP_US
+from makoredis.txn.watermark.messages import Watermark
 from tests.unit.txn.test_participant import ID, fresh, prepare, vote
 
 

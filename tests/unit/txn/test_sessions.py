@@ -8,8 +8,8 @@ import pytest
 from makoredis.txn.dedup import sessions
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.dedup.sessions import ALL_SESSIONS, GoneSessions, Intervals
-from makoredis.txn.dedup.table import RequestTable
 from makoredis.txn.messages import KeyLock, Part, Prepare, Way
+from makoredis.txn.replica.dedup_table import RequestTable
 from makoredis.txn.shard.output import Turned
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.watermark.tracker import Knowledge

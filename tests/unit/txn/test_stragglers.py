@@ -7,10 +7,10 @@ from makoredis.data.effects import FlushDatabase, ListPush
 from makoredis.data.keyspace import Keyspace
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord
-from makoredis.txn.messages import Watermark
-from makoredis.txn.state.checkpoint import decode_checkpoint, finish
-from makoredis.txn.state.follower import PATIENCE_SECONDS, Snapshot
-from makoredis.txn.state.replica import Replica
+from makoredis.txn.follower import PATIENCE_SECONDS, Snapshot
+from makoredis.txn.replica.checkpoint import decode_checkpoint, finish
+from makoredis.txn.replica.replica import Replica
+from makoredis.txn.watermark.messages import Watermark
 from makoredis.txn.watermark.tracker import FACTS_KEEP_US, FACTS_MAX, Knowledge
 from tests.sim.marks import reaches
 from tests.unit.txn.test_replica import elements, follower, leader, load

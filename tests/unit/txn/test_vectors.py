@@ -4,7 +4,7 @@ import pytest
 
 from makoredis.base.errors import Fatal
 from makoredis.txn.entries import ClosedEpochs
-from makoredis.txn.messages import Watermark
+from makoredis.txn.watermark.messages import Watermark
 from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.txn.watermark.vectors import from_wire, join, to_wire
 

@@ -14,8 +14,8 @@ import pytest
 
 from makoredis.base.ids import Index, NodeId, Slot, Term
 from makoredis.base.record import wire_encode
-from makoredis.cluster.membership.members import notes_of
-from makoredis.cluster.state.loading import load_replica
+from makoredis.cluster.stored.loading import load_replica
+from makoredis.cluster.topology.members import notes_of
 from makoredis.consensus.types import (
     Configuration,
     Entry,

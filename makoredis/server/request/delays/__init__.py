@@ -3,7 +3,6 @@
 * `long_requests` sends large values to the followers first
 * `recovery` waits for the functions and indexes after a restart
 * `fences` keeps a write that was given up from running behind the later commands of its connection
-* `tries` keeps a command behind the blocked clients that its connection's last request has woken
 * `stalls` logs the requests that wait for long
 * `rechecks` repeats the admission of a request when users, a standby's mark or a pause may have changed
 """

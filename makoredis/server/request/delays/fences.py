@@ -9,8 +9,8 @@ from typing import Final
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed
-from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.tickets import Ticket
+from makoredis.cluster.topology.shard_set import METADATA
+from makoredis.cluster.transactions.tickets import Ticket
 from makoredis.server.execute.operations import WAS_IT_EXECUTED
 from makoredis.server.execute.wire import message_of
 from makoredis.server.scripts.scripting import Scripting

@@ -1,11 +1,11 @@
 """Requests with long values, of clients of a leader: they wait until the followers have the values
-(`cluster.net.long_values`). Those of other nodes' clients wait in front of the server."""
+(`cluster.sending.long_values`). Those of other nodes' clients wait in front of the server."""
 
 from makoredis.base.ids import ShardId
-from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
-from makoredis.cluster.net.long_values import Ahead
 from makoredis.cluster.node import Node
+from makoredis.cluster.sending.long_values import Ahead
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.server.lookup.reach import BLOCKING, PLAIN
 from makoredis.server.lookup.routes import Routes
 from makoredis.server.sessions.clients import ClientTable

@@ -4,8 +4,8 @@ from typing import Final
 
 from makoredis.base import console
 from makoredis.base.ids import ShardId
-from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.shards import Shards
+from makoredis.cluster.topology.shard_set import METADATA
+from makoredis.cluster.transactions.shards import Shards
 from makoredis.server.sessions.client_request import State
 from makoredis.server.sessions.session import Session
 

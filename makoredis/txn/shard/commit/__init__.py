@@ -5,6 +5,4 @@
 * `home` decides a transaction on keys that other shards are `lending`
 * `ordering` proposes timestamps, and runs independent transactions; it leaves their `results` to be sent
 * `voting` locks, votes and commits
-* `long_responses` holds back the repeats of large responses
-* `undecided` is the state per transaction, which `makoredis.txn.shard.state` holds
 """

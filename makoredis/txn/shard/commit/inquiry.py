@@ -22,9 +22,9 @@ closed below the participant's proposal, because an undecided transaction holds 
 from makoredis.base.marks import rare_branch
 from makoredis.txn.messages import Answer, Fate, Query
 from makoredis.txn.shard.commit.ordering import Ordering
-from makoredis.txn.shard.commit.undecided import Stage, Undecided
 from makoredis.txn.shard.commit.voting import Voting
 from makoredis.txn.shard.state import ShardState
+from makoredis.txn.shard.undecided import Stage, Undecided
 
 
 class Inquiry:

@@ -9,10 +9,10 @@ from functools import partial
 
 from makoredis.base.marks import rare_branch
 from makoredis.txn.messages import Refusal
-from makoredis.txn.shard.commit.undecided import Undecided
 from makoredis.txn.shard.commit.voting import Voting
 from makoredis.txn.shard.order import Passes
 from makoredis.txn.shard.state import ShardState
+from makoredis.txn.shard.undecided import Undecided
 
 
 class Lending:

@@ -16,11 +16,11 @@ from makoredis.base.marks import rare_branch
 from makoredis.txn.entries import CrossShard, TransactionRecord
 from makoredis.txn.messages import Aborted, Answer, Commit, Proposed, Refusal
 from makoredis.txn.shard.commit.results import ResultSender
-from makoredis.txn.shard.commit.undecided import INQUIRIES_MAX, Stage, Undecided, only_reads
 from makoredis.txn.shard.commit.voting import Voting
 from makoredis.txn.shard.order import Place, key_names
 from makoredis.txn.shard.pending import PendingTransaction, vector_of
 from makoredis.txn.shard.state import ShardState
+from makoredis.txn.shard.undecided import INQUIRIES_MAX, Stage, Undecided, only_reads
 from makoredis.txn.watermark.vectors import WireVector, from_wire, to_wire
 
 

@@ -7,10 +7,10 @@ below the transaction, so a failover voids it and it runs again.
 
 from makoredis.base.marks import rare_branch
 from makoredis.txn.dedup.records import JointAnswers
-from makoredis.txn.dedup.table import COORDINATOR_SESSIONS
 from makoredis.txn.messages import Commit, Committed, Prepare, TransactionId
-from makoredis.txn.shard.commit.undecided import Results
+from makoredis.txn.replica.dedup_table import COORDINATOR_SESSIONS
 from makoredis.txn.shard.state import ShardState
+from makoredis.txn.shard.undecided import Results
 from makoredis.txn.timing import LOGGED_EXCESS_BYTES
 
 

@@ -29,9 +29,9 @@ from makoredis.txn.shard.commit.inquiry import Inquiry
 from makoredis.txn.shard.commit.lending import Lending
 from makoredis.txn.shard.commit.ordering import Ordering
 from makoredis.txn.shard.commit.results import ResultSender
-from makoredis.txn.shard.commit.undecided import INQUIRIES_MAX, Stage, Undecided
 from makoredis.txn.shard.commit.voting import Voting
 from makoredis.txn.shard.state import ShardState
+from makoredis.txn.shard.undecided import INQUIRIES_MAX, Stage, Undecided
 from makoredis.txn.watermark.tracker import Knowledge
 
 

@@ -10,11 +10,11 @@ from makoredis.data.access import first_deadline
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.txn.entries import CrossShard, TransactionRecord
 from makoredis.txn.messages import Answer, Commit, Committed, Prepare, Prepared, Refusal, TransactionId
-from makoredis.txn.shard.commit.undecided import Stage, Undecided, only_reads
 from makoredis.txn.shard.locks import Name
 from makoredis.txn.shard.order import Place
 from makoredis.txn.shard.pending import PendingTransaction, has_bound, latest_ts, vector_of
 from makoredis.txn.shard.state import ShardState
+from makoredis.txn.shard.undecided import Stage, Undecided, only_reads
 from makoredis.txn.watermark.vectors import from_wire, join_into, to_wire
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.net.batch_messages import ForgetWaiter
-from makoredis.txn.dedup.table import AskedLast
+from makoredis.txn.replica.dedup_table import AskedLast
 from makoredis.txn.shard.in_place import InPlace
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import replies

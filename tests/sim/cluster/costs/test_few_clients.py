@@ -5,7 +5,7 @@ from statistics import mean
 
 import pytest
 
-from makoredis.cluster.net.inbox import Inbox
+from makoredis.cluster.inbox import Inbox
 from makoredis.cluster.net.messages import Consensus
 from makoredis.cluster.node import Node
 from makoredis.consensus.messages import decode_message

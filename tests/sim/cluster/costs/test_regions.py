@@ -4,7 +4,7 @@ from itertools import permutations
 
 import pytest
 
-from makoredis.cluster.group.distance import SAMPLES
+from makoredis.cluster.log.distance import SAMPLES
 from makoredis.consensus.core import ElectionRule
 from tests.sim.cluster.world import World, in_turn, replies
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.cluster.full_disk import DISK_FULL_TEXT
+from makoredis.cluster.group.full_disk import DISK_FULL_TEXT
 from makoredis.server.execute import limits as constants
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import replies

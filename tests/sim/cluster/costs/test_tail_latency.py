@@ -3,8 +3,8 @@
 import pytest
 
 from makoredis.server.request import homes
-from makoredis.txn.dedup.table import AskedLast
 from makoredis.txn.messages import KeyLock, Way
+from makoredis.txn.replica.dedup_table import AskedLast
 from makoredis.txn.shard.participant import RERUNS_MAX
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import replies

@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.cluster.identity import plan
+from makoredis.cluster.changes import recovery_plan as plan
 from makoredis.cluster.identity.driver import NodeIdentity
 from tests.sim.cluster.world import World
 from tests.swarm.connection import ask

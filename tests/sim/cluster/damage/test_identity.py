@@ -8,10 +8,10 @@ from unittest.mock import Mock
 import pytest
 
 from makoredis.base.record import changed
-from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.identity.driver import NodeIdentity
-from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.net.messages import Standing
+from makoredis.cluster.topology.members import notes_of
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.consensus.core import ElectionRule
 from makoredis.storage.log import hard_state_op, load_hard_states
 from tests.sim.cluster.node import Process

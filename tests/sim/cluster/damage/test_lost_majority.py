@@ -4,9 +4,9 @@ from itertools import count
 
 import pytest
 
-from makoredis.cluster.full_disk import DISK_LOW_TEXT
+from makoredis.cluster.group.full_disk import DISK_LOW_TEXT
 from makoredis.data.sizes import LARGE_LENGTH
-from makoredis.txn.state.follower import PATIENCE_SECONDS
+from makoredis.txn.follower import PATIENCE_SECONDS
 from tests.sim.cluster.world import Client, World, in_turn, replies
 from tests.sim.marks import reaches
 

@@ -11,8 +11,8 @@ from makoredis.admin.ctl.makoctl import NotYet
 from makoredis.base.errors import Fatal
 from makoredis.base.record import changed
 from makoredis.client.wire import Failed
-from makoredis.cluster.identity import plan
-from makoredis.cluster.membership.members import placement_of
+from makoredis.cluster.changes import recovery_plan as plan
+from makoredis.cluster.topology.members import placement_of
 from makoredis.consensus.core import ElectionRule
 from makoredis.data.slots import slot_of
 from tests.sim.cluster.recovering import continue_alone, recover, recovery
@@ -165,7 +165,7 @@ def test_slot_tables_that_disagree_are_refused(monkeypatch, way: str, lagging: i
     if way == "recover":
         survivor.start()
         world.run(500)
-        monkeypatch.setattr("makoredis.cluster.identity.recovery._records", lambda *_: [])  # as if compacted
+        monkeypatch.setattr("makoredis.cluster.changes.recovery._records", lambda *_: [])  # as if compacted
         monkeypatch.setattr(command, "unlisted_until", lambda *_: 1)
         tool = recovery(world, [2, 3])
         tool.audit()

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from makoredis.cluster.balancer import repairs
-from makoredis.cluster.membership.members import placement_of
+from makoredis.cluster.topology.members import placement_of
 from makoredis.consensus.core import ElectionRule
 from makoredis.storage.directory import DataDirectory, successor_of
 from tests.sim.cluster.damage.test_identity import KEYS, empty, write_keys

@@ -57,6 +57,6 @@ def test_a_write_keeps_the_transaction_that_it_builds_on(is_offline):
 
 @BOTH_WAYS
 def test_mutation_a_recovery_that_ignores_the_logs_cannot_replay_them(monkeypatch, is_offline):
-    monkeypatch.setattr("makoredis.cluster.identity.evidence.learn_omitted", lambda records, knowledge: None)
+    monkeypatch.setattr("makoredis.cluster.changes.evidence.learn_omitted", lambda records, knowledge: None)
     with pytest.raises(AssertionError):
         test_a_write_keeps_the_transaction_that_it_builds_on(is_offline)

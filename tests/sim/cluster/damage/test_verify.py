@@ -10,8 +10,8 @@ from makoredis.cluster.verify.comparison import Comparison
 from makoredis.data import blocks, encoding, parts
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.data.values import List
+from makoredis.txn.replica.samples import Sampler
 from makoredis.txn.shard.participant import Participant
-from makoredis.txn.state.samples import Sampler
 from tests.sim.cluster import verifying
 from tests.sim.cluster.storage.test_checkpoints import row_by_write_time
 from tests.sim.cluster.storage.test_row_times import Story

@@ -6,7 +6,7 @@ import hiredis
 import pytest
 
 from makoredis.base.record import changed, wire_encode
-from makoredis.cluster.state import snapshots
+from makoredis.cluster.checkpoints import snapshots
 from makoredis.cluster.verify import driver, repair, standing
 from makoredis.cluster.verify.comparison import DIFFERENCES_MAX
 from makoredis.data.values import List

@@ -5,8 +5,8 @@ from itertools import product
 import pytest
 
 from makoredis.base.errors import Unreadable
-from makoredis.cluster.state.checkpointer import ShardCheckpointer
-from makoredis.cluster.state.cold_rows import ColdRows
+from makoredis.cluster.checkpoints.checkpointer import ShardCheckpointer
+from makoredis.cluster.stored.cold_rows import ColdRows
 from makoredis.server.memory.cold_values import ColdValues
 from tests.sim.cluster import cold
 from tests.sim.cluster.cold import everything_cold

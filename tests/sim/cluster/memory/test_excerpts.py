@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.cluster.state import page_store
+from makoredis.cluster.stored import page_store
 from makoredis.commands import long_ranges
 from makoredis.data import excerpts
 from tests.sim.cluster.cold import everything_cold

@@ -7,7 +7,7 @@ import pytest
 
 from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.net.messages import RaiseFloor, SettingsNews
-from makoredis.server.execute.replayable import Replay
+from makoredis.server.execute.replayable import RecoveredRequests
 from makoredis.server.net.stop.sequence import Save
 from makoredis.server.request import homes
 from makoredis.server.settings.floors import Floors
@@ -590,9 +590,11 @@ def answer_before_floor(monkeypatch):
 
 
 def replay_outdated(monkeypatch):
-    run = Replay.run
+    run = RecoveredRequests.run
     monkeypatch.setattr(
-        Replay, "run", lambda self, leader, records: run(self, leader, [changed(r, authority=1 << 62) for r in records])
+        RecoveredRequests,
+        "run",
+        lambda self, leader, records: run(self, leader, [changed(r, authority=1 << 62) for r in records]),
     )
     outdated_record_is_in_the_pools()
 

@@ -7,8 +7,8 @@ import pytest
 
 from makoredis.base.errors import ClientError, Fatal
 from makoredis.cluster.identity.levels import Levels
-from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.net.messages import Consensus
+from makoredis.cluster.topology.members import notes_of
 from tests.sim.cluster.upgrades import NEW, OLD, use
 from tests.sim.cluster.world import Network, World, in_turn
 from tests.swarm.connection import ask

@@ -5,9 +5,9 @@ from collections import Counter
 import pytest
 
 from makoredis.base.ids import NodeId
-from makoredis.cluster.group import loader
-from makoredis.cluster.membership.members import notes_of, placement_of
+from makoredis.cluster.hosting import loader
 from makoredis.cluster.net.messages import Consensus
+from makoredis.cluster.topology.members import notes_of, placement_of
 from makoredis.consensus.messages import AppendRequest, SnapshotChunk, decode_message
 from makoredis.placement.model import Labels
 from tests.sim.cluster.world import MS, Client, World, in_turn, replies

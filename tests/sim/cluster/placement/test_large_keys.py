@@ -7,7 +7,7 @@ import pytest
 from makoredis.base.errors import Unreadable
 from makoredis.cluster.directory import large_keys, slot_migration
 from makoredis.cluster.directory.journal_copy import JournalCopy
-from makoredis.cluster.state.page_store import PageStore
+from makoredis.cluster.stored.page_store import PageStore
 from makoredis.data import parts, staging
 from makoredis.data.effects import StageElements, StageValue
 from makoredis.data.encoding import encode_value

@@ -7,11 +7,11 @@ from unittest.mock import Mock
 import pytest
 
 from makoredis.base.record import changed
-from makoredis.cluster.directory.hosting import Hosting
-from makoredis.cluster.group import local_replicas
-from makoredis.cluster.membership.members import notes_of
+from makoredis.cluster.hosting import local_replicas
+from makoredis.cluster.hosting.driver import Hosting
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
 from makoredis.cluster.net.messages import Consensus
+from makoredis.cluster.topology.members import notes_of
 from makoredis.consensus.state import RaftState
 from makoredis.placement.model import Labels
 from makoredis.storage.layout import key_shard

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from makoredis.base.record import changed
-from makoredis.cluster.membership.members import placement_of, with_placement
 from makoredis.cluster.net.feed_messages import Changes
+from makoredis.cluster.topology.members import placement_of, with_placement
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.world import Client, World, replies
 

@@ -6,15 +6,15 @@ from typing import Any
 import pytest
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.directory.hosting import Hosting
-from makoredis.cluster.directory.shard_set import first_set, grown
+from makoredis.cluster.hosting.driver import Hosting
 from makoredis.cluster.net.messages import ShardSetNews
-from makoredis.cluster.shards import Shards
+from makoredis.cluster.topology.shard_set import first_set, grown
+from makoredis.cluster.transactions.shards import Shards
 from makoredis.consensus.types import Configuration
+from makoredis.txn.follower import Snapshot
 from makoredis.txn.shard.locks import elsewhere
 from makoredis.txn.shard.order import key_names
 from makoredis.txn.shard.participant import Participant
-from makoredis.txn.state.follower import Snapshot
 from makoredis.txn.watermark.tracker import Knowledge
 from resp.replies import OK
 from tests.sim.cluster.resizing import ACCOUNTS, COUNTERS, ResizingWorld, Violation, check

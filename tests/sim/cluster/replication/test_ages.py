@@ -3,7 +3,7 @@
 import pytest
 
 from makoredis.base.record import wire_encode
-from makoredis.cluster.state.log_retention import Hold
+from makoredis.cluster.log.hold import Hold
 from makoredis.server.transfer.archives import HoldRequest
 from tests.sim.cluster.world import Client, World
 

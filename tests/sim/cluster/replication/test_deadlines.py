@@ -2,9 +2,9 @@
 
 import pytest
 
-from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.net.batch_messages import RangePiece
+from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.server.sessions.wait import RULES, Ending, Wait
 from tests.sim.cluster.system import System
 from tests.sim.cluster.world import MS, World, replies

@@ -10,7 +10,7 @@ from makoredis.cluster.group.fast_path import FastReplica
 from makoredis.fastpath import quorum
 from makoredis.fastpath.pool import Pool
 from makoredis.server.execute import leader
-from makoredis.txn.dedup.table import ForgetAnswers
+from makoredis.txn.replica.dedup_table import ForgetAnswers
 from tests.sim.cluster.fast_path import WAY_MS, Story
 from tests.sim.cluster.system import System
 from tests.sim.cluster.world import MS, Client

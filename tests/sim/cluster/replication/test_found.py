@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.cluster.membership.members import placement_of
+from makoredis.cluster.topology.members import placement_of
 from makoredis.placement.model import Labels
 from tests.sim.cluster.placement.test_balancer import Placed
 from tests.sim.cluster.world import MS, World, replies

@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from makoredis.cluster.watermark.freshness import INTEREST_SECONDS, READERS_SECONDS, Freshness
+from makoredis.cluster.transactions.freshness import INTEREST_SECONDS, READERS_SECONDS, Freshness
 from makoredis.txn.watermark.tracker import Knowledge
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import MS, ShardsWorld, World, replies

@@ -5,8 +5,8 @@ from itertools import pairwise
 import pytest
 
 from makoredis.base.record import wire_encode
+from makoredis.cluster.log.hold import Hold
 from makoredis.cluster.membership import connectivity, slowness
-from makoredis.cluster.state.log_retention import Hold
 from makoredis.consensus.core import ElectionRule
 from makoredis.server.transfer import archives
 from tests.sim.cluster.health import health, recorder_of

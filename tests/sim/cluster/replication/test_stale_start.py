@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from makoredis.cluster.watermark.freshness import Freshness
+from makoredis.cluster.transactions.freshness import Freshness
 from makoredis.server.execute.snapshot_reads import SnapshotReads
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import MS, ShardsWorld, World, ask, replies

@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.cluster.watermark.replicated import Replicated
+from makoredis.cluster.transactions.replicated import Replicated
 from tests.sim.cluster.world import World, replies
 
 

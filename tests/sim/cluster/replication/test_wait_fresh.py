@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.cluster.watermark.freshness import Freshness
+from makoredis.cluster.transactions.freshness import Freshness
 from tests.sim.cluster.world import Client, ShardsWorld, World, replies
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.cluster.state.snapshots import receiver as snapshot_receiver
+from makoredis.cluster.checkpoints.snapshots import receiver as snapshot_receiver
 from makoredis.data import blocks
 from tests.sim.cluster.damage.test_identity import empty
 from tests.sim.cluster.world import World

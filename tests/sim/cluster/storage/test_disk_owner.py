@@ -2,8 +2,8 @@
 
 import pytest
 
-from makoredis.cluster.state import room
-from makoredis.cluster.state.job_writes import QUEUE_BYTES_MAX, JobWrites
+from makoredis.cluster.checkpoints import room
+from makoredis.cluster.checkpoints.job_writes import QUEUE_BYTES_MAX, JobWrites
 from makoredis.storage import disk, space
 from makoredis.storage.space import DiskSpace
 from tests.sim.cluster.node import FREE_BYTES

@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.cluster.group import replay_marks
+from makoredis.cluster.hosting import replay_marks
 from makoredis.storage.space import DiskSpace
 from tests.sim.cluster.node import FREE_BYTES
 from tests.sim.cluster.restarts import digests_of

@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.checkpoints.checkpointer import ShardCheckpointer
 from makoredis.server.transfer.archives import FIRST_LOOK_SECONDS
 from makoredis.storage.layout import log_key
 from tests.sim.cluster.world import World

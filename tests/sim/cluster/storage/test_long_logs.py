@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.cluster.state import budget
+from makoredis.cluster.log import budget
 from tests.sim.cluster.restarts import digests_of
 from tests.sim.cluster.world import World
 from tests.sim.marks import reaches

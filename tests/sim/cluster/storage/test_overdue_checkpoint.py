@@ -1,6 +1,6 @@
 """Health names a node whose log grows because it finishes no checkpoint."""
 
-from makoredis.cluster.state import keepers
+from makoredis.cluster.checkpoints import keepers
 from tests.sim.cluster.storage.sized import MIB, SizedWorld
 
 

@@ -6,7 +6,7 @@ A script that waits for its place runs with an old timestamp, and may then write
 from unittest.mock import patch
 
 from makoredis.txn.messages import Answer, Commit
-from makoredis.txn.shard import write_times
+from makoredis.txn.replica import write_times
 from makoredis.txn.shard.participant import Participant
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import MS, replies

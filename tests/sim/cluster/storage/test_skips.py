@@ -6,15 +6,15 @@ The mutations run without blocks, whose rules have theirs in tests/unit/cluster/
 
 import pytest
 
-from makoredis.cluster.state.capture import Capture
-from makoredis.cluster.state.loading import ShardLoader
-from makoredis.cluster.state.row_capture import RowCapture
+from makoredis.cluster.checkpoints.capture import Capture
+from makoredis.cluster.checkpoints.row_capture import RowCapture
+from makoredis.cluster.stored.loading import ShardLoader
 from makoredis.data import sizes
 from makoredis.data.stored_ids import StoredIds
 from makoredis.storage.state import TOMBSTONE
-from makoredis.txn.shard.write_times import WriteTimes
-from makoredis.txn.state import replica, rows
-from makoredis.txn.state.journal import Journals
+from makoredis.txn.replica import replica, rows
+from makoredis.txn.replica.journal import Journals
+from makoredis.txn.replica.write_times import WriteTimes
 from tests.sim.cluster.restarts import RestartChecker
 from tests.sim.cluster.world import World
 from tests.unit.cluster.world import write_no_blocks

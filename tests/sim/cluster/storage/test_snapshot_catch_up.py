@@ -2,10 +2,10 @@
 
 import pytest
 
-from makoredis.cluster.group import loader
-from makoredis.cluster.state.loading import ShardLoader
-from makoredis.cluster.state.snapshots import SnapshotSender
-from makoredis.cluster.state.snapshots import receiver as snapshot_receiver
+from makoredis.cluster.checkpoints.snapshots import SnapshotSender
+from makoredis.cluster.checkpoints.snapshots import receiver as snapshot_receiver
+from makoredis.cluster.hosting import loader
+from makoredis.cluster.stored.loading import ShardLoader
 from makoredis.data import blocks
 from makoredis.data.keyspace import Keyspace
 from tests.sim.cluster.restarts import digests_of

@@ -2,10 +2,10 @@
 
 import pytest
 
-from makoredis.cluster.group import loader
-from makoredis.cluster.state import room
-from makoredis.cluster.state.snapshots import receiver as snapshot_receiver
-from makoredis.cluster.state.snapshots import spool
+from makoredis.cluster.checkpoints import room
+from makoredis.cluster.checkpoints.snapshots import receiver as snapshot_receiver
+from makoredis.cluster.checkpoints.snapshots import spool
+from makoredis.cluster.hosting import loader
 from makoredis.storage import log
 from makoredis.storage.layout import shard_range
 from tests.sim.cluster.node import FREE_BYTES

@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.cluster.full_disk import DISK_LOW_TEXT, refusal_for
+from makoredis.cluster.group.full_disk import DISK_LOW_TEXT, refusal_for
 from makoredis.commands.table import TABLE
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import MS

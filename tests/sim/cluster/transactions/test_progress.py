@@ -7,7 +7,7 @@ from makoredis.server.crossshard import fetching
 from makoredis.server.crossshard.workspace import Scratch
 from makoredis.server.execute.loop import Execution
 from makoredis.txn.messages import Renew
-from makoredis.txn.shard.commit.long_responses import LongResponses
+from makoredis.txn.shard.long_responses import LongResponses
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.transactions.test_edges_two_phase import lose
 from tests.sim.cluster.world import MS, replies

@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.cluster.full_disk import DISK_FULL_TEXT
+from makoredis.cluster.group.full_disk import DISK_FULL_TEXT
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.world import Client, Words, World, ask, replies
 

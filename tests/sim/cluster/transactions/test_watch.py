@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.txn.shard import write_times
+from makoredis.txn.replica import write_times
 from tests.sim.cluster.world import Client, World, replies, requests
 
 GUARDED = [[b"MULTI"], [b"SET", b"k", b"guarded"], [b"EXEC"]]

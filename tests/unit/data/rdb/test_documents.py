@@ -5,10 +5,10 @@ from io import BytesIO
 import pytest
 
 from makoredis.data.json_text import DEPTH_MAX, Json
-from makoredis.data.rdb.errors import BadFormat
-from makoredis.data.rdb.module import ModuleReader, ModuleWriter
-from makoredis.data.rdb.reader import Reader
-from makoredis.data.rdb.writer import Writer
+from makoredis.data.rdb_io.errors import BadFormat
+from makoredis.data.rdb_io.module import ModuleReader, ModuleWriter
+from makoredis.data.rdb_io.reader import Reader
+from makoredis.data.rdb_io.writer import Writer
 from makoredis.data.values import Document
 
 

@@ -14,12 +14,13 @@ from makoredis.data.config import DataConfig
 from makoredis.data.deadlines import FIELD_DEADLINE_MAX
 from makoredis.data.encoding import decode_value, encode_value
 from makoredis.data.excerpts import encode_excerpt
-from makoredis.data.rdb import listpack, lzf, types
-from makoredis.data.rdb.crc64 import crc64
-from makoredis.data.rdb.errors import BadFormat
+from makoredis.data.rdb import listpack, types
 from makoredis.data.rdb.file import Entry, FileWriter, read_file
 from makoredis.data.rdb.payload import dump, is_intact, restore
-from makoredis.data.rdb.writer import Writer
+from makoredis.data.rdb_io import lzf
+from makoredis.data.rdb_io.crc64 import crc64
+from makoredis.data.rdb_io.errors import BadFormat
+from makoredis.data.rdb_io.writer import Writer
 from makoredis.data.values import Hash, List, Set, SortedSet, Stream, Value
 from makoredis.data.values.array import array_of
 from makoredis.data.values.stream_group import Consumer, Group, Pending

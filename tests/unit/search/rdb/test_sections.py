@@ -10,9 +10,9 @@ from makoredis.base.record import wire_encode
 from makoredis.commands.search.definition_arguments import parse_definition
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.file import FileWriter, Section, read_file
-from makoredis.data.rdb.module import ModuleReader, ModuleWriter
-from makoredis.data.rdb.reader import Reader
-from makoredis.data.rdb.writer import Writer
+from makoredis.data.rdb_io.module import ModuleReader, ModuleWriter
+from makoredis.data.rdb_io.reader import Reader
+from makoredis.data.rdb_io.writer import Writer
 from makoredis.search.catalog import definitions, dictionaries, index_entry
 from makoredis.search.definition import Attribute, Definition, Kind, VectorForm
 from makoredis.search.rdb import types
