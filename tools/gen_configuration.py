@@ -165,6 +165,7 @@ MEANINGS = {
     "commands.",
     "redis-version": "makoredis only: the Redis version that `INFO`, `HELLO` and scripts report.",
     "shows-cluster": "makoredis only: whether clients [see a cluster](connecting.md#single-server-or-cluster).",
+    "archive-expected": "makoredis only: health is degraded until an [archive](backup.md#keep-an-archive) can restore.",
     "verify-period-seconds": "makoredis only: shards that this node leads compare all keys within this time; 0: never.",
     "request-timeout-ms": "makoredis only: how long a command or pipeline waits without progress.",
     "replica-announce-ip": "Same as `cluster-announce-ip`, which takes precedence.",

@@ -98,6 +98,10 @@ class Cause(Enum):
         "Shards have fewer replicas than they should.",
         "Add a node on another machine, or lower the factor with `makoctl set replication_factor N`.",
     )
+    NO_ARCHIVE = (
+        "Nothing can be restored if data is deleted, or the cluster is lost.",
+        "Wait for the first full backup, or read the archiver's log. To do without, set archive-expected to no.",
+    )
     STALLED_ARCHIVE = (
         "Later writes cannot be restored, and the archive gets a gap when the nodes' log limit is reached.",
         "Start the archiver, or read its log. To retire it, run `makoctl each MAKO ARCHIVE FORGET ID`.",

@@ -145,6 +145,7 @@ def layout(server: Server) -> Layout:
         clocks_behind=node.clocks.behind(node.now()),
         followers_min=server.config.replicas_min,
         stalled_archives=server.archives.stalled(),
+        lacks_archive=server.config.table["archive-expected"] == "yes" and not server.archives.can_restore(),
     )
 
 

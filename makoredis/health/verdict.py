@@ -90,6 +90,8 @@ class Layout:
     """This is `min-replicas-to-write`."""
     stalled_archives: dict[str, int] = field(default_factory=dict)
     """By an archive's id, the seconds for which it has not advanced."""
+    lacks_archive: bool = False
+    """The cluster was set up with an archive, and none can restore."""
 
     def voters_wanted(self, shard: int) -> int:
         if shard and self.replication_factor and not self.is_standalone:
@@ -309,6 +311,8 @@ def _defects(layout: Layout, nodes: list[Facts], shards: list[Facts], states: St
     if ids := [shard["id"] for shard in shards if shard["health"] == "under-replicated"]:
         yield Cause.UNDER_REPLICATED, f"{shard_names(ids)} {'is' if len(ids) == 1 else 'are'} under-replicated"
     yield from _lack_of_machines(layout, nodes)
+    if layout.lacks_archive:
+        yield Cause.NO_ARCHIVE, "an archive is expected, and none has a restorable moment yet"
     for archive, seconds in sorted(layout.stalled_archives.items()):
         yield Cause.STALLED_ARCHIVE, f"the archive {archive} has been stalled for {seconds} s"
 

@@ -92,6 +92,7 @@ nodes:
 parameters:
   maxmemory: {maxmemory}
   maxmemory-clients: 15%
+  archive-expected: yes
   requirepass: {{file: {ETC}/requirepass}}
   masterauth: {{file: {ETC}/masterauth}}
   aclfile: {ETC}/users.acl

@@ -220,6 +220,10 @@ class Archives:
         ages = {name: self._age_ms(h) if h.restorable_ts else self._idle_us(h) // 1000 for name, h in holds.items()}
         return {name: age_ms // 1000 for name, age_ms in ages.items() if age_ms > STALLED_MS}
 
+    def can_restore(self) -> bool:
+        """Returns whether some archive has a restorable moment."""
+        return any(hold.restorable_ts for hold in self._retention.holds.values() if not hold.is_consumer)
+
     def consumer_lags_ms(self) -> dict[str, int]:
         """Of the named consumers."""
         return {hold.location: self._age_ms(hold) for hold in self._consumers() if not hold.lifetime_us}

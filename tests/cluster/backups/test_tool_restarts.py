@@ -103,3 +103,17 @@ def test_a_link_logs_each_new_cause(monkeypatch):
     for _ in range(4):
         link.try_hold(None)
     assert lines == ["a:1: down; retrying", "a:1: certificate verify failed; retrying"]
+
+
+def test_an_expected_archive_degrades_health_until_it_can_restore(tmp_path, new_server):
+    server = new_server().start()
+
+    def causes():
+        return str(server.client(protocol=3).execute_command("MAKO", "HEALTH"))
+
+    assert "no_archive" not in causes()
+    server.client().config_set("archive-expected", "yes")
+    wait_for(lambda: "no_archive" in causes() and "degraded" in causes(), "health misses the archive")
+    with Archiver(tmp_path).start(server) as archiver:
+        archiver.wait()
+        wait_for(lambda: "healthy" in causes(), "health knows of the archive")
