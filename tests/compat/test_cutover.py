@@ -108,7 +108,8 @@ def test_a_redis_without_sentinels_is_cut_over_if_the_tool_may(new_server, tmp_p
     target, log = new_server().start(), tmp_path / "log"
     with Deployment(tmp_path / "old", replicas=0, sentinels=0) as old:
         source = old.client(old.master)
-        source.execute_command("ACL SETUSER default -replicaof")
+        for each in source, target.client():
+            each.execute_command("ACL SETUSER default -replicaof")
         with following(source, target, log, "--cut-over") as tool:
             assert tool.wait(60) == 1 and "stop its clients' writes yourself" in log.read_text()
         source.execute_command("ACL SETUSER default +replicaof")
@@ -156,7 +157,8 @@ def test_a_redis_that_would_take_writes_as_a_replica_is_refused(new_server, tmp_
     with Deployment(tmp_path / "old", replicas=0, sentinels=0) as old:
         source = old.client(old.master)
         source.config_set("replica-read-only", "no")
-        source.execute_command("ACL SETUSER default", rules)
+        for each in source, target.client():
+            each.execute_command("ACL SETUSER default", rules)
         with following(source, target, log, "--cut-over") as tool:
             if rules == "-config":
                 tool.send_signal(signal.SIGINT)

@@ -159,7 +159,7 @@ def told(file: Path, writes: str, refusals: Sequence[bytes] = ()) -> Iterator[in
                     elif name == b"INFO":
                         text = b"master_repl_offset:%d\r\n" % len(stream)
                         self.request.sendall(b"$%d\r\n%b\r\n" % (len(text), text))
-                    elif name in (b"MAKO", b"ROLE", b"PUBSUB"):
+                    elif name in (b"MAKO", b"ROLE", b"PUBSUB", b"PING", b"ACL"):
                         self.request.sendall(b"-ERR unknown command\r\n")
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Connection) as server:

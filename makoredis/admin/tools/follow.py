@@ -17,7 +17,7 @@ from makoredis.copying.cutover.sentinels import Sentinels
 from makoredis.copying.from_redis.follow import Follower
 from makoredis.copying.from_redis.takeover import abandon
 from makoredis.copying.loader.target import Target
-from makoredis.copying.protection import is_open, open_copy
+from makoredis.copying.protection import default_user, has_protection, is_exposed, open_copy
 from makoredis.copying.standby import following
 
 
@@ -47,8 +47,8 @@ def main(arguments: list[str]) -> int:
             if not (options.resume_only or following.is_meant(source, target)):
                 if len(options.source) > 1 and sentinels is None:
                     raise Failed(f"{source.place} is no running makoredis; a Redis is named by one address")
-                if not options.users and source.logs_in and not is_open(source) and is_open(target):
-                    raise open_copy(target, offers_users=True)
+                if not options.users:
+                    _check_protection(source, target)
                 follower = Follower(source, target, Path(folder), options.timeout or 0.0)
                 follower.plan(sentinels, cuts_over=cuts_over, copies_users=options.users)
                 return follower.run(replaces=replaces, verifies=verifies, keeps_others=options.keep_others)
@@ -62,6 +62,11 @@ def main(arguments: list[str]) -> int:
                 return copy.run(replaces=replaces, verifies=verifies, only_resumes=options.resume_only)
 
     return carry_out(run, address_text(host, port) if port else host)
+
+
+def _check_protection(source: Address, target: Address) -> None:
+    if has_protection(theirs := default_user(source)) and is_exposed(theirs, default_user(target)):
+        raise open_copy(target, offers_users=True)
 
 
 def _parser() -> argparse.ArgumentParser:

@@ -7,20 +7,20 @@ its default user's password.
 import os
 from contextlib import closing
 
-from makoredis.client.wire import Address, Failed, Refused, Wire, Words, shown
+from makoredis.client.wire import Address, Failed, Refused, Wire, Words
+from makoredis.copying import protection
 from makoredis.copying.cutover.sentinels import Sentinels
 from makoredis.copying.loader import settings
 from makoredis.copying.loader.target import Target
 from makoredis.server.settings.model import USER, Entries
-from makoredis.server.users.selector import BadRule
-from makoredis.server.users.user import DEFAULT, User, join_selectors
+from makoredis.server.users.user import DEFAULT
 
 
 def user_commands(source: Address, target: Target, sentinels: Sentinels | None) -> list[Words]:
     """Returns the commands that give the target the source's logins. It changes nothing. Raises: Failed, Refused."""
-    users = {user.name: user for user in map(_parsed, _lines(source))}
+    users = {user.name: user for user in map(protection.listed_user, _lines(source))}
     login = os.fsencode(target.address.user)
-    if users[DEFAULT].is_open():
+    if not protection.is_adopted(users[DEFAULT], target.address):
         del users[DEFAULT]
     if login != DEFAULT:
         users.pop(login, None)
@@ -28,7 +28,10 @@ def user_commands(source: Address, target: Target, sentinels: Sentinels | None) 
         new.is_unrestricted and new.accepts(os.fsencode(target.address.password))
     ):
         remedy = "log in there with that password, or as another user if it lacks rights"
-        raise Failed(f"--users gives {target.address.place} the password of the source's default user; {remedy}")
+        if new.is_open():
+            remedy = "create an administrator there with ACL SETUSER, and name it with --user"
+        rules = "limits" if new.is_open() else "password"
+        raise Failed(f"--users gives {target.address.place} the {rules} of the source's default user; {remedy}")
     entries: Entries = {USER + name: user.rules() for name, user in users.items()}
     if sentinels is not None and (sentinel := sentinels.seed).password:
         entries |= {b"sentinel-user": [os.fsencode(sentinel.user)], b"sentinel-pass": [os.fsencode(sentinel.password)]}
@@ -45,16 +48,3 @@ def _lines(source: Address) -> list[bytes]:
         raise Failed(f"--users needs Redis 6 or later, and +acl|list at {source.place}: {error}") from None
     assert isinstance(lines, list)
     return [line for line in lines if isinstance(line, bytes)]
-
-
-def _parsed(line: bytes) -> User:
-    """Redis 6.0 has no rules on channels, and allows them all. Later versions always list one."""
-    _, name, *words = line.split(b" ")
-    user = User(name, allows_all_channels=not any(word[:1] == b"&" or word == b"resetchannels" for word in words))
-    for rule in join_selectors(words):
-        try:
-            user.apply(rule, allows_all_channels=False)
-        except BadRule as error:
-            remedy = "change it at the source, or create the users yourself"
-            raise Failed(f"the rule {shown(rule)} of the user {shown(name)} is refused: {error}; {remedy}") from None
-    return user

@@ -2,14 +2,16 @@
 
 from contextlib import closing, suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.base.record import record
+from makoredis.client.cluster import retried
 from makoredis.client.progress import size_text
 from makoredis.client.wire import Refused, Wire, plain
 from makoredis.copying.loader.sizes import Sizes
-from makoredis.copying.loader.target import Target, as_dict
+from makoredis.copying.loader.target import PATIENCE_SECONDS, Target, as_dict
 from makoredis.data.resting.keys import reserve_bytes
 from makoredis.server.memory.policy import STARTUP_BYTES, value_bytes_max
 
@@ -51,20 +53,28 @@ def info_of(wire: Wire, target: Target) -> dict[str, str]:
     return found
 
 
+def _status_of(target: Target) -> dict[str, Any]:
+    """Returns MAKO STATUS, or nothing if the user may not ask. Raises: Refused while the node lacks the placement."""
+    status = as_dict(target.look(b"MAKO", b"STATUS") or [])
+    if not all(shard["replicas"] for shard in map(as_dict, status.get("shards", ())) if shard["slots"]):
+        raise Refused(f"TRYAGAIN {target.address.place} has just joined, and does not know the shards' replicas yet")
+    return status
+
+
 class Capacity:
     """The nodes as they are when it is created."""
 
     def __init__(self, target: Target) -> None:
         """Raises: Refused."""
         self._target = target
-        status = as_dict(target.look(b"MAKO", b"STATUS") or [])
+        status = retried(partial(_status_of, target), PATIENCE_SECONDS, lambda error: error.code == "TRYAGAIN")
         shards = [as_dict(each) for each in status.get("shards", ())]
         self.shards = [[range(a, b + 1) for a, b in zip(each["slots"][::2], each["slots"][1::2])] for each in shards]
         """The slots of each."""
         replicas = [[as_dict(replica) for replica in shard["replicas"]] for shard in shards]
         holders = [{each["node"] for each in group if each["role"] != "witness"} for group in replicas]
         self.followers = min((max(len(each) - 1, 0) for each in holders), default=None)
-        """This is the count of the shard that has the fewest. A node that has just joined may list no replicas."""
+        """This is the count of the shard that has the fewest; None if the user may not ask."""
         own = info_of(target.wire(), target)
         self.is_known = bool(own)
         """False if the user may not run INFO, so that no shortage is found."""

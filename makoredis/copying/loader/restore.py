@@ -31,7 +31,7 @@ from makoredis.copying.loader.target import Request, Target, as_dict
 from makoredis.data.keyspace import Keyspace
 from makoredis.search.catalog import definitions as indexes_of
 from makoredis.search.catalog import index_entry
-from makoredis.server.settings.model import DEFAULT_USER, USER, Entries, is_open
+from makoredis.server.settings.model import DEFAULT_USER, USER, Entries
 from makoredis.server.state.takeovers import TAKEOVERS, copies_of
 from makoredis.server.users.user import DEFAULT, user_from
 
@@ -248,10 +248,12 @@ class Restore:
 
     def _wanted_settings(self, entries: Entries) -> Entries:
         users = {key: value for key, value in entries.items() if settings.is_of_users(key)}
-        rules = users.get(DEFAULT_USER)
-        if rules and is_open(rules) and (user_from(DEFAULT, rules).is_unrestricted or settings.has_users(self._target)):
-            del users[DEFAULT_USER]  # the target never loses its password
-        self._locks = DEFAULT_USER in users and protection.is_open(self._target.address)
+        if rules := users.get(DEFAULT_USER):
+            source, address = user_from(DEFAULT, rules), self._target.address
+            if protection.is_adopted(source, address):
+                self._locks = protection.is_exposed(source, protection.default_user(address))
+            else:
+                del users[DEFAULT_USER]
         if self._wanted.users and DEFAULT_USER not in users and not settings.has_users(self._target):
             cause = "a backup of version 0.7.0 or earlier lacks the users and passwords of configuration files"
             self._warnings.append(f"the backup has no password for the default user, so the target stays open; {cause}")

@@ -18,7 +18,7 @@ from makoredis.copying.archive.archive import report
 from makoredis.copying.archive.nodes import REPLY_SECONDS
 from makoredis.copying.loader import settings
 from makoredis.copying.loader.target import Target
-from makoredis.copying.protection import open_copy
+from makoredis.copying.protection import is_exposed, open_copy
 from makoredis.copying.standby.connection import Fenced, Standby
 from makoredis.server.settings.model import USER, Entries, is_open
 from makoredis.server.users.user import DEFAULT, user_from
@@ -91,7 +91,7 @@ class Users:
     def check_protection(self) -> None:
         """Proves that the standby is protected as its source is, or will be by `copy`. It changes nothing."""
         theirs, ours = retried(self._listings, self._standby.patience_seconds)
-        if not self._follows or is_open(theirs.rules[DEFAULT]):
+        if not (self._follows and _takes_default(theirs, ours)):
             self._judge(theirs.rules[DEFAULT], ours.rules[DEFAULT])
             self.refuse_exposure()
 
@@ -110,9 +110,8 @@ class Users:
 
     def _judge(self, theirs: list[bytes], ours: list[bytes]) -> None:
         source, standby, self._standby_default = user_from(DEFAULT, theirs), user_from(DEFAULT, ours), ours
-        is_covered = source.is_open() and (source.is_unrestricted or source.permissions() == standby.permissions())
         error = open_copy(self._standby.seed, offers_users=not source.is_open())
-        self._exposure = error if standby.is_open() and not is_covered else None
+        self._exposure = error if is_exposed(source, standby) else None
 
     def update(self) -> None:
         """Copies the users if they follow, and compares them. A failure is reported once, and changes no result."""
@@ -164,7 +163,7 @@ class Users:
     def _compare(self) -> str:
         theirs, ours = self._listings()
         if self._follows and (names := _differing(theirs, ours)):
-            if is_open(theirs.rules[DEFAULT]):  # a standby never loses its password
+            if not _takes_default(theirs, ours):
                 names = [name for name in names if name != DEFAULT]
             entries: Entries = {USER + name: theirs.rules.get(name) for name in names}
             if entries:
@@ -173,6 +172,11 @@ class Users:
                 ours = _listing(self._sides[1])
         self._judge(theirs.rules[DEFAULT], ours.rules[DEFAULT])
         return _described(_differing(theirs, ours), theirs, ours)
+
+
+def _takes_default(theirs: _Listing, ours: _Listing) -> bool:
+    """Returns whether `--users` copies the default user. The standby keeps its password, and the tool its rights."""
+    return not is_open(theirs.rules[DEFAULT]) or (ours.login != DEFAULT and is_open(ours.rules[DEFAULT]))
 
 
 def _differing(theirs: _Listing, ours: _Listing) -> list[bytes]:

@@ -1,10 +1,14 @@
 """A copy is protected as its source is."""
 
+from unittest.mock import MagicMock
+
 import pytest
 import redis
 
 from makoredis.client.wire import Failed
+from makoredis.copying.loader.capacity import Capacity
 from makoredis.copying.loader.load import Load
+from makoredis.copying.protection import is_exposed, listed_user
 from tests.cluster.backups.test_restore import ctl
 from tests.cluster.backups.test_standby import following, refusal
 from tests.cluster.backups.test_switchover import make_standby, switch
@@ -105,3 +109,36 @@ def test_an_interrupted_restore_leaves_the_backups_password(tmp_path, pair, monk
         assert "--users" in ctl("-p", target.port, "restore", file, status=1)["error"]
     assert ctl("-p", target.port, "-a", "word", "restore", "--replace", "--users", file)["keys"] == 1
     assert target.client(password="word").acl_list() == source.client(password="word").acl_list()
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "expected"),
+    [
+        ("on nopass ~* &* +@all", "on nopass ~* &* +@all", False),
+        ("on nopass ~* &* +@all", None, False),
+        ("on >word ~* &* +@all", "on nopass ~* &* +@all", True),
+        ("on >word ~* &* +@all", "on nopass -@all", False),
+        ("on >word ~* &* +@all", "on nopass -@all (~* +get)", True),
+        ("on >word ~* &* +@all", None, True),
+        ("off nopass ~* &* +@all", "on nopass ~* &* +@all", True),
+        ("on nopass ~* &* +@all -flushall", "on nopass ~* &* +@all", True),
+        ("on nopass ~public:* +get", "on nopass ~public:* +get", False),
+        ("on nopass ~public:* +get", "on nopass ~* +get", True),
+        ("on nopass -@all", "on >word ~* &* +@all", False),
+        (None, "on nopass ~* +get", True),
+        (None, None, True),
+    ],
+)
+def test_which_default_users_expose_a_copy(source, target, expected):
+    users = [rules and listed_user(f"user default resetchannels {rules}".encode()) for rules in (source, target)]
+    assert is_exposed(*users) is expected
+
+
+def test_a_restore_waits_until_a_new_node_knows_the_replicas():
+    def status(*nodes):
+        return ["shards", [["slots", [0, 16383], "replicas", [["node", node, "role", "voter"] for node in nodes]]]]
+
+    target = MagicMock(facts={"may_get_parameters": 0})
+    target.look.side_effect = [status(), status(1, 2, 3)]
+    target.wire().ask.return_value = b""
+    assert Capacity(target).followers == 2
