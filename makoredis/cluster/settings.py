@@ -58,6 +58,8 @@ class NodeSettings:
     witnesses: tuple[NodeId, ...] = ()
     founds_with_majority: bool = False
     """Whether an operator has said that the absent first members have no data."""
+    awaited_voters: int = 0
+    """The shards that this node founds take no write until they have had this many voters."""
     addresses: dict[NodeId, tuple[str, int]] = field(default_factory=dict)
     """Where each node is dialled by its peers."""
     clients: dict[NodeId, tuple[str, int]] = field(default_factory=dict)

@@ -34,6 +34,11 @@ class Cause(Enum):
         "Writes get NOREPLICAS. Reads work.",
         "Start the missing nodes, or lower min-replicas-to-write with CONFIG SET.",
     )
+    NEW_CLUSTER = (
+        "Writes get NOREPLICAS, because a new cluster would keep them on fewer disks than it was asked to.",
+        "Start the other nodes, and read their logs: each must reach the others' peer ports. "
+        "To begin with fewer replicas, lower `replication_factor` with `makoctl set`.",
+    )
     NODE_DOWN = (
         "The other nodes still serve all data. Clients of a node that is down have to connect to another.",
         "Start it with its usual command; `--node` takes its name or its id. If it is lost, run `makoctl replace`.",

@@ -144,6 +144,7 @@ def layout(server: Server) -> Layout:
         out_of_memory=server.eviction.pressure.full_nodes(),
         clocks_behind=node.clocks.behind(node.now()),
         followers_min=server.config.replicas_min,
+        awaiting=[*node.membership.awaiting],
         stalled_archives=server.archives.stalled(),
         lacks_archive=server.config.table["archive-expected"] == "yes" and not server.archives.can_restore(),
     )

@@ -42,6 +42,8 @@ class Readiness:
         if problem := self._server.node.identity.problem():
             return problem
         node, unserved = self._server.node, unserved_groups(self._server)
+        if awaiting := node.membership.awaiting:
+            return f"this new cluster takes no write before it has had {max(awaiting.values())} replicas"
         if node.connectivity.slowness.is_hung:
             return "this node's disk hangs"
         if outvoted := sorted(node.shards.snapshot.outvoted | node.shards.definitions.outvoted):

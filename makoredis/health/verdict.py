@@ -88,6 +88,8 @@ class Layout:
     """Each unfinished takeover from Redis has a sentence here."""
     followers_min: int = 0
     """This is `min-replicas-to-write`."""
+    awaiting: list[int] = field(default_factory=list)
+    """These shards of a new cluster have never had their replicas."""
     stalled_archives: dict[str, int] = field(default_factory=dict)
     """By an archive's id, the seconds for which it has not advanced."""
     lacks_archive: bool = False
@@ -273,6 +275,8 @@ def _outages(layout: Layout, shards: list[Facts]) -> Reasons:
     for outage, (cause, text) in _OUTAGES.items():
         if ids := [shard["id"] for shard in shards if shard["outage"] == outage]:
             yield cause, f"{text} for {shard_names(ids)}"
+    if layout.awaiting:
+        yield Cause.NEW_CLUSTER, f"writes to {shard_names(layout.awaiting)} are refused until all replicas have joined"
     serving = [shard for shard in shards if shard["id"] and not shard["outage"] and shard["phase"] != "starting"]
     if ids := [shard["id"] for shard in serving if _followers(shard) < layout.followers_min]:
         lack = f"fewer followers with data are up than min-replicas-to-write ({layout.followers_min})"

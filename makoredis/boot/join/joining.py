@@ -4,7 +4,8 @@ Nothing is written, here or in the cluster, before the member has accepted the r
 to be free. A node that dies after it was added joins again under another id, and replaces the first (docs/adr/0110).
 
 With several addresses the node waits until one of them is a member. The node at the first address founds the cluster
-instead, but only when every other address answers that it has no data and is waiting too.
+instead, but only when every other address answers that it has no data and is waiting too. Its shards take no write
+until those nodes have their replicas.
 """
 
 import argparse
@@ -68,6 +69,9 @@ CHECK_SECONDS = 2.0
 NOTICE_SECONDS = UNREACHABLE_SECONDS + 1
 """After so long, a node that waits for a single member says what for."""
 NEEDS_FACTOR = "--workers: the cluster has no replication_factor, so every worker would hold every shard"
+
+_OBSERVER = "-observer"
+"""This ends the token of a waiting node that will not vote."""
 
 T = TypeVar("T")
 
@@ -136,7 +140,7 @@ class Joiner:
         self._config = config = configure(options, file, node)
         self._directory = Path(config.directory)
         self._sets_aside = False
-        self._token = secrets.token_hex(8)
+        self._token = secrets.token_hex(8) + _OBSERVER * node.observer
         """By which this process recognises itself among the addresses."""
         if describes_cluster(file, node):
             raise ConfigError(f"--join is for a node without a list of nodes, and {file.path} has one; use one of them")
@@ -189,7 +193,7 @@ class Joiner:
                         is_unreachable = is_unreachable if reasons else _is_unreachable(error)
                         reasons.append(self._reason(address, error))
             if not reasons and tokens[0] == self._token and len(set(tokens)) > 1 and len(self._seeds) > 1:
-                return self._found()
+                return self._found(sum(not token.endswith(_OBSERVER) for token in set(tokens)))
             reason = reasons[0] if reasons else "no address is that of a member"
             if len(self._seeds) == 1:
                 self._check_patience(reason, tokens, monotonic() - started, is_unreachable=is_unreachable)
@@ -304,8 +308,10 @@ class Joiner:
         wait_for_own_name(host, lambda text: console.log("warning", text))
         check_free(host, member.peer_port, "for other nodes", "; pass --peer-port N")
 
-    def _found(self) -> Member:
+    def _found(self, voters: int) -> Member:
+        """Founds a cluster for this many waiting nodes, of which this one is the first."""
         member = founder(self._file, self._node, self._seeds[0][0], peer_port_of(self._node, self._config))
+        member.first_voters = voters
         with closing(DataDirectory(self._directory)):
             record_founder(self._directory, member)
         console.log("info", "no other node has data either: this one founds the cluster")

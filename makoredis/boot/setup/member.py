@@ -66,6 +66,8 @@ class Member(msgspec.Struct):
     """The members when it joined, or when it was last found damaged."""
     seeds: list[Address] = []
     """The addresses of `--join` when it joined."""
+    first_voters: int = 0
+    """A founder has founded the cluster for this many nodes that were waiting to join, itself included."""
 
 
 def read_member(directory: Path) -> Member | None:
@@ -162,11 +164,20 @@ def check_free(host: str, port: int, purpose: str, advice: str = "") -> None:
 
 
 def listen_host(member: Member, config: Config) -> str:
-    """Where a member listens for its peers. An unauthenticated peer port is opened no wider than it has to be."""
-    hosts = bind_hosts(config)
-    if has_wildcard(hosts) and (member.secret or config.table["masterauth"] or member.announce_host):
-        return "::" if ":" in member.host else "0.0.0.0"
-    return hosts[-1] if member.announce_host and member.host not in hosts else member.host
+    """Returns where a member listens for its peers; `::` takes both address families.
+
+    An unauthenticated peer port is opened no wider than it has to be.
+    """
+    hosts, listed = bind_hosts(config), [host.removeprefix("-") for host in config.table["bind"].split()]
+    if has_wildcard(listed) and (member.secret or config.table["masterauth"] or member.announce_host):
+        has_ipv6 = ("::" in listed or "::*" in listed) and socket.has_dualstack_ipv6()
+        return "::" if has_ipv6 or ":" in member.host else "0.0.0.0"
+    if not member.announce_host or member.host in hosts:
+        return member.host
+    with suppress(OSError, ValueError):  # behind NAT, the name may resolve only for the other nodes
+        if len(listed) > 1 and (dialled := locate(member.host)) in listed:
+            return dialled
+    return hosts[-1]
 
 
 def founder(file: FileConfig, node: NodeConfig, host: str, peer_port: int) -> Member:
@@ -335,6 +346,7 @@ def _member_settings(file: FileConfig, node: NodeConfig, config: Config, member:
         settings,
         members=(settings.id,) if member.is_founder else (),
         has_joined=not member.is_founder,
+        awaited_voters=min(member.first_voters, file.replication_factor or member.first_voters),
         addresses={**{NodeId(peer): address for peer, address in member.peers.items()}, **settings.addresses},
         preferred_leader=NodeId(member.preferred_leader) or None,
         secret=settings.secret or member.secret.encode("latin-1"),

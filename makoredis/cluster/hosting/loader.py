@@ -85,7 +85,7 @@ def _first_groups(settings: NodeSettings) -> dict[ShardId, Configuration]:
     placement = first_placement(labels, groups[1:], settings.replication_factor, preference)
     cluster = with_placement(cluster, placement)
     cluster = with_notes(cluster, changed(notes_of(cluster), founding=crc32(wire_encode(placement.replicas)) | 1))
-    first = {shard: first_group(cluster, shard) for shard in groups}
+    first = {shard: first_group(cluster, shard, settings.awaited_voters) for shard in groups}
     return {shard: each for shard, each in first.items() if shard == METADATA or settings.id in each.members()}
 
 

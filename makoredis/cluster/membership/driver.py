@@ -20,6 +20,7 @@ from makoredis.cluster.net.messages import Followed
 from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.topology.members import (
     Address,
+    awaited_voters,
     completed,
     following,
     goal_number,
@@ -66,6 +67,12 @@ class Membership:
         """By shard, the number of the last configuration that it has followed to its goal."""
         self.set_versions: dict[ShardId, int] = {}
         """By shard, the version of the shard set that its leader has reported to be in its log."""
+        self.awaiting = self._awaiting_shards()
+        """The shards here that have never had their replicas, each with the number that it awaits."""
+
+    def _awaiting_shards(self) -> dict[ShardId, int]:
+        replicas = self.shards.replicas.items()
+        return {shard: count for shard, each in replicas if (count := awaited_voters(each.core.state.configuration))}
 
     def tick(self) -> None:
         """Does what is due."""
@@ -86,6 +93,7 @@ class Membership:
         self._drive(self.metadata, preferred, leading)
         if has_one_shard and self.metadata.is_leader:
             self._join_leader(statuses[next(iter(replicas))].leader)
+        self.awaiting = self._awaiting_shards()
 
     def _drive(self, group: ShardReplica, preferred: NodeId | None, leading: Configuration) -> None:
         """As the group's leader, takes the next step if there is one and the last one is done.

@@ -162,6 +162,8 @@ class Callers:
         listener = socket.socket(family_of(address), socket.SOCK_STREAM)
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
+            if address == "::":  # whatever net.ipv6.bindv6only says: a name may have addresses of either family
+                listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
             listener.bind((address, port))
             listener.listen()
         except OSError:
@@ -377,6 +379,9 @@ class Callers:
         if hello.secret and not caller.nonces and self.identity.credentials_for(node).level >= PEER_PROOF:
             self._refuse(caller, hello, Refusal(PROOF_REQUIRED))
         self._check_clock(node, hello.clock_us)
+        has_predecessor = self.has(node) and self.hellos[node].incarnation != hello.incarnation
+        if has_predecessor and hello.credentials.echo != self.transport.hello.incarnation:
+            self.transport.redial(node)
         self.hang_up(node)
         caller.node, self._by_node[node], self.hellos[node] = node, caller, hello
         caller.assembly = Assembly(partial(self.transport.take_back, node))

@@ -246,6 +246,14 @@ class Transport:
             self.links[node] = _Link(node, address, self._numbers)
             self.tick()
 
+    def redial(self, node: NodeId) -> None:
+        """Ends the link to a process that another one has replaced. The next call resolves the node's name again.
+
+        The machine of a hung process keeps its connections open, so that link would never end by itself.
+        """
+        if node in self.links and self.links[node].state == "up":
+            self._down(self.links[node], "another process has taken its place", is_failure=False)
+
     def forget_guest(self, node: NodeId) -> None:
         """A node has hung up: if it is no member, so does this one."""
         if node in self.guests:
@@ -370,7 +378,7 @@ class Transport:
     def note_call(self, node: int, host: str = "") -> None:
         """Notes a call, accepted or not, by the node that it names. A caller without a name is known by its host."""
         for link in self.links.values():
-            if link.node == node or (host and link.host == host):
+            if link.node == node or (host and link.host == host.removeprefix("::ffff:")):
                 link.sign_at = self.now()
 
     def is_alive(self, node: NodeId) -> bool:

@@ -40,6 +40,8 @@ class ShardNotes(Wire):
     """Where the placement wants its leader; 0: nowhere in particular."""
     observers: list[int] = field(default_factory=list)
     """Its standing learners, and the new nodes that may turn out to be such: neither gets a vote."""
+    awaited_voters: int = 0
+    """A shard that one node has founded for several takes no write until it has had this many voters; then it is 0."""
 
 
 NEVER_STARTED = ""
@@ -289,7 +291,7 @@ def step_to_goal(
     standing = wanted_members(current) if notes.shard is None else {NodeId(node) for node in notes.shard.observers}
     if not is_last:
         standing |= current.members().difference(current.witnesses)
-    notes = changed(notes, goal=[] if is_last else notes.goal)
+    notes = _awaiting(changed(notes, goal=[] if is_last else notes.goal), awaited_voters(current), len(wanted))
     return _checked(current, tuple(sorted(wanted)), tuple(sorted(standing - wanted)), notes)
 
 
@@ -305,14 +307,27 @@ def numbered(current: Configuration, target: Configuration) -> Configuration:
     return with_notes(target, notes, current.members())
 
 
-def first_group(cluster: Configuration, shard: int) -> Configuration:
+def awaited_voters(configuration: Configuration) -> int:
+    """Returns how many voters a new shard needs before its first write; 0 once it has had them."""
+    own = notes_of(configuration).shard
+    return 0 if own is None else own.awaited_voters
+
+
+def _awaiting(notes: Notes, awaited: int, voters: int) -> Notes:
+    """Returns the notes of a group that has `voters`, and takes no write before it has had `awaited`."""
+    return changed(notes, shard=notes.shard and changed(notes.shard, awaited_voters=awaited if voters < awaited else 0))
+
+
+def first_group(cluster: Configuration, shard: int, awaited: int = 0) -> Configuration:
     """What a group of a new cluster begins with.
 
     Args:
         cluster: all first members as voters, with the metadata group's notes.
+        awaited: see `ShardNotes.awaited_voters`.
     """
     wanted = wanted_group(cluster, shard)
-    return with_notes(wanted, notes_of(cluster) if shard == METADATA else _shard_notes(cluster, shard, wanted))
+    notes = notes_of(cluster) if shard == METADATA else _shard_notes(cluster, shard, wanted)
+    return with_notes(wanted, _awaiting(notes, awaited, len(wanted.voters)))
 
 
 @lru_cache(maxsize=SHARDS_MAX)  # every tick asks for each shard that is led here
@@ -330,7 +345,10 @@ def following(current: Configuration, leading: Configuration, shard: int) -> Con
     voters = {node for node in wanted.voters if node not in wanted.witnesses or node in current.voters}
     learners = tuple(sorted(voters.union(wanted.learners).difference(current.voters)))
     goal = [] if voters == {*current.voters} else sorted(voters)
-    target = _checked(current, current.voters, learners, changed(_shard_notes(leading, shard, wanted), goal=goal))
+    awaited = awaited_voters(current)
+    awaited = min(awaited, placement_of(leading).replication_factor or awaited)  # the operator may ask for fewer
+    notes = _awaiting(_shard_notes(leading, shard, wanted), awaited, len(current.voters))
+    target = _checked(current, current.voters, learners, changed(notes, goal=goal))
     new = notes_of(target)
     is_same = (
         learners == current.learners

@@ -35,7 +35,7 @@ from makoredis.server.sessions.client import INTERNAL, Client
 from makoredis.server.sessions.modes import Login
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Session
-from makoredis.server.state.conditions import NO_REPLICAS, OUT_OF_MEMORY, Conditions
+from makoredis.server.state.conditions import OUT_OF_MEMORY, Conditions
 from makoredis.server.state.standby import READ_ONLY
 from makoredis.server.stats.counters import Stats, reply_of
 from makoredis.server.turn.clock import TurnClock
@@ -326,7 +326,7 @@ class Scripting(Surroundings):
         if is_write and self.config.data.is_standby:
             return READ_ONLY
         if is_write and self.conditions.lacks_replicas() and not any(each.is_write for each in self.block):
-            return NO_REPLICAS
+            return self.conditions.replicas_error()
         if denies_oom and self.conditions.lacks_memory(row or TABLE["EVAL"], argv or self.command):
             return None if self._is_admitted() else OUT_OF_MEMORY
         return None

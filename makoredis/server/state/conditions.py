@@ -29,6 +29,7 @@ from makoredis.server.turn.clock import TurnClock
 
 OUT_OF_MEMORY: Final = ClientError("OOM command not allowed when used memory > 'maxmemory'.")
 NO_REPLICAS: Final = ClientError("NOREPLICAS Not enough good replicas to write.")
+NEW_CLUSTER: Final = ClientError("NOREPLICAS This new cluster takes no write before it has had all its replicas.")
 
 _WITHOUT_DATA: Final = (
     *("INFO", "ROLE", "TIME", "COMMAND", "CONFIG|", "ACL|", "SLOWLOG|", "LATENCY|", "SHUTDOWN", "DISCARD"),
@@ -71,6 +72,7 @@ class Conditions:
         self.notes_misses = False
         """Whether any node's clients want notifications of new keys, and of reads of missing keys."""
         self.replicas_min = 0
+        """This is 0 unless writes may lack followers: for `min-replicas-to-write`, or in a new cluster."""
         self.is_special = False
         """Whether every command has to pass the dispatcher's checks."""
 
@@ -79,7 +81,7 @@ class Conditions:
         wanted = self.config.data.notify_events
         self.notes_misses = bool(wanted & events.KEY_MISS)
         self.notes_new = bool(wanted & events.NEW)
-        self.replicas_min = self.config.replicas_min
+        self.replicas_min = max(self.config.replicas_min, 1 if len(self.node.membership.awaiting) > 0 else 0)
         self.is_special = (
             self.is_paused()
             or self.is_out_of_memory
@@ -160,7 +162,7 @@ class Conditions:
         if refusal is not None and self._leads_all() and "disk" not in self._lacking:
             return ClientError(refusal)
         if route.is_write and self.lacks_replicas():
-            return NO_REPLICAS
+            return self.replicas_error()
         if "denyoom" in route.row.flags and self.lacks_memory(route.row, argv):
             return self.out_of_memory_error
         return None
@@ -168,7 +170,12 @@ class Conditions:
     def leader_refusal(self, space: Keyspace) -> str | None:
         """Why the shard that is led here on a keyspace takes no writes now, from any node's clients."""
         lacks = self.replicas_min > 0 and any(is_short for led, is_short in self._led_shards() if led is space)
-        return self.node.identity.refusal or (NO_REPLICAS.text if lacks else self.node.full_disk.leader_refusal(space))
+        own = self.replicas_error().text if lacks else self.node.full_disk.leader_refusal(space)
+        return self.node.identity.refusal or own
+
+    def replicas_error(self) -> ClientError:
+        """Returns the error for a write that lacks replicas."""
+        return NEW_CLUSTER if len(self.node.membership.awaiting) > 0 else NO_REPLICAS
 
     def lacks_memory(self, row: CommandRow, argv: Sequence[bytes]) -> bool:
         """Whether `maxmemory` keeps a command from adding data: to the shards of its keys, or else to this node."""
@@ -187,10 +194,10 @@ class Conditions:
         return speaks_for_all and {is_short for _, is_short in led} == {True}
 
     def _led_shards(self) -> list[tuple[Keyspace, bool]]:
-        """Their keyspaces, and whether they have fewer live followers than `min-replicas-to-write` asks for."""
-        shards = self.node.shards
+        """Their keyspaces, and whether they await their first replicas or lack those of `min-replicas-to-write`."""
+        shards, awaiting = self.node.shards, self.node.membership.awaiting
         return [
-            (shards.snapshot.local[shard].space, live_peers(replica) < self.replicas_min)
+            (shards.snapshot.local[shard].space, shard in awaiting or live_peers(replica) < self.config.replicas_min)
             for shard, replica in shards.replicas.items()
             if replica.is_leader
         ]

@@ -54,6 +54,10 @@ def _start_pod(pods: list[Command], number: int, file: Path) -> None:
     _start(pods[number], CONTAINER["args"], {**names, "/conf/makoredis.yml": str(file)})
 
 
+def _wait_until_ready(nodes: list[Command]) -> None:
+    wait_for(lambda: all(_get(node.http_port, "/ready", node.host)[0] == 200 for node in nodes), "the nodes are ready")
+
+
 def _holders(node: Command) -> list[list[int]]:
     return [[each["node"] for each in shard["replicas"]] for shard in node.status()["shards"]]
 
@@ -93,6 +97,7 @@ def test_the_manifest_keeps_the_shards_of_an_earlier_one(tmp_path: Path) -> None
         for number in range(3):
             _start_pod(pods, number, file)
         wait_for(lambda: pods[0].voters() == [1, 2, 3] and _holders(pods[0]) == [[1, 2, 3]] * 3, "three replicas")
+        _wait_until_ready(pods)
         assert pods[0].client().mset(values)
         _mount(tmp_path)
         for number, pod in enumerate(pods):
@@ -113,6 +118,7 @@ def test_pods_form_one_cluster_and_pod_0_returns_from_an_empty_volume_as_a_new_n
             _start_pod(pods, number, file)
         wait_for(lambda: pods[0].voters() == [1, 2, 3] and _holders(pods[0]) == [[1, 2, 3]], "three replicas")
         assert [node["zone"] for node in pods[0].status()["nodes"] if node["zone"]] == ["a", "b"]
+        _wait_until_ready(pods)
         assert pods[0].client().mset({"a": 1, "b": 2})
         for pod in pods:
             pod.kill()
@@ -151,5 +157,5 @@ def test_the_services_of_the_compose_file_form_one_cluster(tmp_path: Path) -> No
             assert program == "makoredis"
             _start(node, [re.sub(r"\$\{MAKOREDIS_.*\}", "word", word) for word in words], names)
         wait_for(lambda: nodes[2].voters() == [1, 2, 3], "three replicas")
-        assert nodes[1].client().set("k", "v")
+        wait_for(lambda: nodes[1].client().set("k", "v"), "the first write is taken")
         assert nodes[2].client().get("k") == b"v"
