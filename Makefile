@@ -66,7 +66,7 @@ dist: $(VENV)/.packages ## Writes a source archive and a compiled manylinux whee
 	@$(PIP) -r $(VENV)/dist.txt
 	@MAKOREDIS_REQUIRE_COMPILED=1 $(RUN) -m tools.build dist
 
-test: setup ## Runs tests of every kind, within six minutes (ARGS= for others; ARGS='-n 0 -s' one at a time, with output)
+test: $(if $(ARGS),$(VENV)/.tools,setup) ## Runs tests of every kind, within six minutes (ARGS= runs others, without a build)
 ifeq ($(ARGS),)
 	+@$(LANES) lane-short-servers lane-short-simulations
 else

@@ -1,11 +1,13 @@
 """`make release-check` runs what a release needs beyond CI, and ends with one summary.
 
-Each part's log and result stay in build/release-check/, under a hash of the source. A later call on the same source
-runs only the parts that have not ended. Name a part to run it again, as after a correction of its test.
+Each part's log and result stay in build/release-check/, under a hash of the source without its comments and
+docstrings. A later call on the same source runs only the parts that have not ended.
+Name a part to run it again, as after a correction of its test.
 The check also fails for a rare branch (`makoredis/base/marks.py`) that no part has reached.
 """
 
 import argparse
+import ast
 import hashlib
 import json
 import os
@@ -14,6 +16,7 @@ import signal
 import subprocess
 import sys
 import time
+import tomllib
 from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -54,10 +57,25 @@ INTERRUPTED = (-signal.SIGINT, 128 + signal.SIGINT, 2)
 """These are the statuses of Python, of a shell and of pytest after Ctrl-C."""
 
 
+def meaning_of(path: Path) -> bytes:
+    """Returns what a file contributes to the program. Pages, comments, docstrings and layout contribute nothing."""
+    if path.suffix == ".md":
+        return b""
+    if path.suffix == ".toml":
+        return repr(tomllib.loads(path.read_text(encoding="utf-8"))).encode()
+    if path.suffix != ".py":
+        return path.read_bytes()
+    tree = ast.parse(path.read_bytes())
+    for node in ast.walk(tree):
+        if isinstance(body := getattr(node, "body", None), list):
+            body[:] = [each for each in body if not (isinstance(each, ast.Expr) and type(each.value) is ast.Constant)]
+    return ast.dump(tree).encode()
+
+
 def code_hash() -> str:
     command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", *CODE]
     names = sorted(subprocess.check_output(command, cwd=ROOT, text=True).split("\0"))
-    files = (name.encode() + (ROOT / name).read_bytes() for name in names if (ROOT / name).is_file())
+    files = (name.encode() + meaning_of(ROOT / name) for name in names if (ROOT / name).is_file())
     return hashlib.sha256(b"".join(files)).hexdigest()[:12]
 
 

@@ -2,6 +2,7 @@
 
 import re
 import shutil
+import warnings
 from fnmatch import fnmatchcase
 from pathlib import Path
 from random import Random
@@ -32,7 +33,7 @@ from tests.swarm.run import Run
 from tests.swarm.weights import WEIGHTS
 
 SAMPLE = ["one node: zset, with holes", "one node: pending entries, with one old entry", "a follower: lex, new"]
-"""These scenes are in the default run, where only their counts are judged."""
+"""These scenes are in the default run, which does not time them."""
 needs_redis = pytest.mark.skipif(not shutil.which("redis-server"), reason="redis-server decides what may grow")
 REPEATS = "lists,streams,crowd,crowd-caches,crowd-watches,crowd-vanishes,queues,subscribers"
 
@@ -54,7 +55,10 @@ def scenes():
 @needs_redis
 @pytest.mark.parametrize(("site", "weight", "is_timed"), [*scenes()])
 def test_a_request_costs_what_it_touches(site, weight, is_timed):
-    work.Scene(1, scene=(site, weight), is_timed=is_timed).run()
+    scene = work.Scene(1, scene=(site, weight), is_timed=is_timed)
+    assert scene.problems() == []
+    for text in scene.slow:
+        warnings.warn(text, stacklevel=1)
 
 
 @needs_redis

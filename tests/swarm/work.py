@@ -6,8 +6,9 @@ its reply if Redis lacks the command. `growth.txt` has the exceptions.
 
 Each command runs in a fork of the simulation, so every call is a first call. It costs the lines that all nodes
 execute, and the memory that they allocate, which shows the copies that C code makes. Its CPU time shows C code's
-scans. That is the lower one of two further calls, and counts only if the scene is timed. A command that waits gets a
-third call, because the first one is slow after the tracing, and the node's timer may run during the second.
+scans. That is the lower one of two further calls. A command that waits gets a third call, because the first one is slow
+after the tracing, and the node's timer may run during the second. Times vary with the machine's load, so they fail
+only a search (`make sim`), whose findings are run again. The release check reports them, and lets the counts decide.
 
 A short loop hides in the sum of all lines. So beside a weight that grows no key, each function is also judged alone.
 """
@@ -74,6 +75,8 @@ _CORE += ("workers of a list", "workers of a group", "documents")
 GROWTH_MAX = 3
 LINEAR_GROWTH_MIN = 10
 """A time of redis-server that grows this much follows the size. Its fixed part, which varies, hides the rest."""
+REDIS_ROUNDS_MAX = 3
+"""Before a cost is too high, redis-server is timed in this many rounds, because a busy core inflates a time."""
 ATTEMPTS_MAX = 3
 LINES_MAX = 500_000
 """Counting is slow, so it ends here. In a drawn scene it ends early for a command that Redis lets grow further."""
@@ -442,6 +445,8 @@ class Scene:
         scenes = [each for each in SCENES if not shards or (shards > 1) == (each[0] == "shards")]
         self.site, self.name = scene or in_order(scenes, Random(seed // len(scenes)))[seed % len(scenes)]
         self.clock = Clock()
+        self.slow = list[str]()
+        """These commands' CPU times have grown too much."""
         self.weight, self.is_timed, self.is_drawn = WEIGHTS[self.name], is_timed, not scene
         self.maker = _Maker(Random(f"{seed} {self.site} {self.name}").getrandbits(32), self.weight.kind)
         self.cases = [each._replace(then=self.weight.then) for each in self._draw_cases() if re.search(only, str(each))]
@@ -486,9 +491,10 @@ class Scene:
 
     def run(self) -> None:
         """Raises: AssertionError."""
-        assert not (problems := self.problems()), "\n".join(problems)
+        assert not (problems := self.problems() + self.slow), "\n".join(problems)
 
     def problems(self) -> list[str]:
+        """Returns the counts that break their bounds, and fills `slow`."""
         contents = [self._contents(count) for count in (self.weight.much // 100, self.weight.much)]
         with ExitStack() as stack:
             stack.callback(System.shut_down)
@@ -525,9 +531,13 @@ class Scene:
 
         allowed, is_apart = GROWTH_MAX, not (self.weight.kind or self.weight.forms or case.past)
         functions = [name for name in much if name.startswith("lines in ")] if is_apart else []
-        if case.words and not case.past and max(map(growth, [*SLACK, *functions])) > allowed:
-            few, many = map(_Redis.microseconds, self._redis(), (case.beside_little().words, case.words))
-            allowed *= max(1, many / few if few else 0, much["reply"] / little["reply"])
+        in_redis = list[tuple[int, ...]]()
+        while case.words and not case.past and len(in_redis) < REDIS_ROUNDS_MAX:
+            if max(map(growth, [*SLACK, *functions])) <= allowed:
+                break
+            in_redis.append(tuple(map(_Redis.microseconds, self._redis(), (case.beside_little().words, case.words))))
+            few, many = map(min, zip(*in_redis))
+            allowed = GROWTH_MAX * max(1, many / few if few else 0, much["reply"] / little["reply"])
             if few and many >= LINEAR_GROWTH_MIN * few:
                 allowed = max(allowed, 100)
         if much["lines"] == lines_max < LINES_MAX and allowed * (little["lines"] - idle["lines"]) < LINES_MAX:
@@ -535,7 +545,13 @@ class Scene:
         for _ in range(3):
             if growth("cpu") > allowed:
                 much["cpu"] = min(much["cpu"], site.measure(case, is_timed=True)["cpu"])
-        name = max([*SLACK, *functions * (allowed < 2 * GROWTH_MAX)], key=growth)
-        if growth(name) > allowed:
+
+        def text(name: str) -> str:
             before, after = little[name] - idle[name], much[name] - idle[name]
-            yield f"a cost grows: {name} from {before} to {after}, over {allowed:.0f} times"
+            return f"a cost grows: {name} from {before} to {after}, over {allowed:.0f} times"
+
+        if growth("cpu") > allowed:
+            self.slow.append(f"{text('cpu')}: {case} on {self.site}, beside {self.name}")
+        counts = [name for name in SLACK if name != "cpu"] + functions * (allowed < 2 * GROWTH_MAX)
+        if growth(name := max(counts, key=growth)) > allowed:
+            yield text(name)
