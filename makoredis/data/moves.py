@@ -16,11 +16,13 @@ Group = dict[Name, dict[Name, None]]
 class Moves:
     """A directed graph of keys. Their databases are named by stored id (`stored_ids`)."""
 
-    __slots__ = ("partners",)
+    __slots__ = ("partners", "unfinished")
 
     def __init__(self) -> None:
         self.partners: Group = {}
         """Both ends of each move. A destination that is missing here has its row already."""
+        self.unfinished: dict[Name, Name] = {}
+        """Maps each source that is not removed yet to the destination that shares its value, by database id."""
 
     def note(self, source: Name, destination: Name) -> None:
         """A value has moved, or a move was rolled back."""

@@ -44,7 +44,7 @@ from tests.sim.consensus.chaos import Chaos
 from tests.sim.marks import all_marks, recording
 from tests.sim.txn.mutations import FOCUS, focus_of
 from tests.sim.txn.run import Simulation
-from tests.swarm import hunt, searches, twins, work
+from tests.swarm import hunt, rollbacks, searches, twins, work
 from tests.swarm.commands import SECTIONS
 from tests.swarm.events import When
 from tests.swarm.excuses import HARMLESS, IMPATIENT, LARGE, MILD, REFUSING
@@ -58,10 +58,11 @@ BOUNDS |= {"visitors": visitors.Visitors, "regulars": regulars.Regulars, "upkeep
 BOUNDS |= {"twins": twins.Twins, "searches": searches.Searches, "readers": readers.Readers, "cache": caches.Cache}
 BOUNDS |= {"hardships": hardships.Hardships, "laggards": laggards.Laggards, "expenses": expenses.Expenses}
 BOUNDS |= {"conversations": conversations.Conversations, "confirmations": confirmations.Confirmations}
+BOUNDS |= {"rollbacks": rollbacks.Rollbacks}
 """Each of these takes a seed and a number of shards, and has `run`, `story` and `clock`."""
 PROTOCOLS = ("consensus", "model")
 NEED_SOURCES = (*PROTOCOLS, "overload", "work", "regulars", "upkeep", "twins", "searches", "readers")
-NEED_SOURCES += ("hardships", "laggards", "expenses")
+NEED_SOURCES += ("hardships", "laggards", "expenses", "rollbacks")
 KINDS = ("swarm", *PROTOCOLS, *BOUNDS)
 SWARM_WEIGHT = 2 * (len(KINDS) - 1)
 _PLACED = "nodes=5,replication_factor,dead_after_ms,zone,add,remove,death,unattended-death,move-replica"

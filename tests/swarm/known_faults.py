@@ -23,7 +23,7 @@ from tools.server_command import ROOT
 
 TABLE = Path(__file__).with_suffix(".txt")
 SEARCH = "import sys; from tests.swarm.known_faults import search; search(sys.argv[1])"
-SHARES = {"tour": 7, "work": 17, "swarm": 21, "hardships": 7, "readers": 6, "sequences": 4, "twins": 4}
+SHARES = {"tour": 7, "work": 17, "swarm": 20, "hardships": 7, "readers": 6, "sequences": 4, "twins": 4, "rollbacks": 1}
 SHARES |= dict.fromkeys(("traffic", "waits", "model", "conversations"), 3)
 SHARES |= dict.fromkeys(("overload", "regulars", "upkeep", "laggards"), 2)
 SHARES |= dict.fromkeys(("visitors", "roamers", "bystanders", "consensus", "cache", "searches", "expenses"), 1)

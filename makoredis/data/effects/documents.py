@@ -6,8 +6,8 @@ of an effect exist when its turn comes, but for those where JsonSet adds a membe
 
 from collections import Counter
 from collections.abc import Callable
-from functools import partial
-from typing import Final
+from operator import setitem
+from typing import Any, Final
 
 from makoredis.base.record import Wire, record
 from makoredis.data.effects.base import Forget, Undo
@@ -22,8 +22,9 @@ Place = tuple[str | int, ...]
 _ORDERED_MAX: Final = 128
 """In an object with more members, the last one does not take the place of a removed one."""
 
-_Steps = list[Callable[[], object]]
-"""What takes changes back, one by one and the last one first."""
+_Steps = list[tuple[Place | None, Callable[..., object], tuple[Any, ...]]]
+"""Each step undoes one change. It is a function, which takes the array or object at a place and some arguments.
+Without a place, it takes the document."""
 
 
 def value_at(root: Json, place: Place) -> Json:
@@ -43,19 +44,23 @@ def _document(space: Keyspace, db: int, key: bytes) -> Document:
 
 @record
 class _Restore:
-    """Inverse of a change within a document, on the very objects that were changed."""
+    """Inverse of a change within a document."""
 
     db: int
-    document: Document
+    key: bytes
     sizes: tuple[int, int]
     steps: _Steps
 
     def apply(self, space: Keyspace) -> None:
-        space.by_id[self.db].will_change(self.document)
-        for step in reversed(self.steps):
-            step()
-        self.document.forget_orders()
-        self.document.text_bytes, self.document.tree_bytes = self.sizes
+        document = _document(space, self.db, self.key)
+        for place, function, arguments in reversed(self.steps):
+            function(document if place is None else value_at(document.unordered_root, place), *arguments)
+        document.forget_orders()
+        document.text_bytes, document.tree_bytes = self.sizes
+
+
+def _restore_order(document: Document, place: Place, names: list[str], count: int) -> None:
+    document.restore_order(value_at(document.unordered_root, place), names, count)
 
 
 class _Change:
@@ -68,8 +73,8 @@ class _Change:
         self.sizes = document.text_bytes, document.tree_bytes
         self.steps: _Steps = []
 
-    def undo(self, db: int) -> Undo:
-        return _Restore(db, self.document, self.sizes, self.steps)
+    def undo(self, db: int, key: bytes) -> Undo:
+        return _Restore(db, key, self.sizes, self.steps)
 
     def _count(self, value: Json, sign: int) -> None:
         """Adds a value to the document's sizes, or with a sign of -1 takes it off."""
@@ -83,59 +88,59 @@ class _Change:
         """Replaces what is at a place, or adds a member there."""
         document = self.document
         if place:
-            self.put_in(value_at(document.root, place[:-1]), place[-1], value)
+            self.put_in(place[:-1], value_at(document.root, place[:-1]), place[-1], value)
         else:
-            self.steps.append(partial(setattr, document, "root", document.root))
+            self.steps.append((None, setattr, ("root", document.root)))
             document.root = value
             document.forget_orders()
             document.text_bytes, document.tree_bytes = measure(value)
 
-    def put_in(self, parent: Json, last: str | int, value: Json) -> None:
-        """The same, within an object or array."""
+    def put_in(self, place: Place, parent: Json, last: str | int, value: Json) -> None:
+        """Does the same within `parent`, the object or array at a place."""
         self.document.will_change(parent)
         if type(parent) is dict and last not in parent:
             last = shared_name(str(last))
-            self.steps.append(partial(parent.pop, last))
+            self.steps.append((place, dict.pop, (last,)))
             self.document.note_added(parent, last)
             self.document.text_bytes += _name_bytes(last, parent)
             self.document.tree_bytes += member_bytes(last, parent)
         else:
             old = parent[last]
-            self.steps.append(partial(parent.__setitem__, last, old))
+            self.steps.append((place, setitem, (last, old)))
             self._count(old, -1)
         parent[last] = value
         self._count(value, 1)
 
-    def splice(self, array: list[Json], start: int, removed: int, elements: list[Json]) -> None:
+    def splice(self, place: Place, array: list[Json], start: int, removed: int, elements: list[Json]) -> None:
         """Replaces elements of an array by others."""
         self.document.will_change(array)
         old = array[start : start + removed]
-        self.steps.append(partial(array.__setitem__, slice(start, start + len(elements)), old))
+        self.steps.append((place, setitem, (slice(start, start + len(elements)), old)))
         commas = max(len(array), 1)
         array[start : start + removed] = elements
         self._count(elements, 1)
         self._count(old, -1)
         self.document.text_bytes += max(len(array), 1) - commas + max(len(old), 1) - max(len(elements), 1)
 
-    def remove_elements(self, array: list[Json], indexes: list[int]) -> None:
+    def remove_elements(self, place: Place, array: list[Json], indexes: list[int]) -> None:
         """Removes elements, however many, in one go over the array."""
         first, end, gone = min(indexes), max(indexes) + 1, set(indexes)
         kept = [element for at, element in enumerate(array[first:end], first) if at not in gone]
-        self.splice(array, first, end - first, kept)
+        self.splice(place, array, first, end - first, kept)
 
-    def save_order(self, members: dict[str, Json]) -> None:
+    def save_order(self, place: Place, members: dict[str, Json]) -> None:
         """Notes the order of an object before members are removed.
 
         A rollback has to restore that order, because the replicas never see the removal.
         """
         names = self.document.order_of(members) if len(members) > _ORDERED_MAX else list(members)
-        self.steps.append(partial(self.document.restore_order, members, names, len(names)))
+        self.steps.append((None, _restore_order, (place, names, len(names))))
 
-    def remove_member(self, members: dict[str, Json], name: str) -> None:
+    def remove_member(self, place: Place, members: dict[str, Json], name: str) -> None:
         """Removes a member, after `save_order`. The last one takes its place, as in RedisJSON."""
         self.document.will_change(members)
         old = members[name]
-        self.steps.append(partial(members.__setitem__, name, old))
+        self.steps.append((place, setitem, (name, old)))
         if len(members) > _ORDERED_MAX:
             del members[name]
             if is_due(len(members)):
@@ -149,18 +154,18 @@ class _Change:
         self.document.text_bytes -= _name_bytes(name, members)
         self.document.tree_bytes -= member_bytes(name, members)
 
-    def merge(self, members: dict[str, Json], patch: dict[str, Json]) -> None:
+    def merge(self, place: Place, members: dict[str, Json], patch: dict[str, Json]) -> None:
         """Merges a patch into an object, as in RFC 7396: null removes a member."""
         if any(value is None and name in members for name, value in patch.items()):
-            self.save_order(members)
+            self.save_order(place, members)
         for name, value in patch.items():
             old = members.get(name)
             if type(value) is dict and type(old) is dict:
-                self.merge(old, value)
+                self.merge((*place, name), old, value)
             elif value is not None:
-                self.put_in(members, name, _without_nulls(value))
+                self.put_in(place, members, name, _without_nulls(value))
             elif name in members:
-                self.remove_member(members, name)
+                self.remove_member(place, members, name)
 
 
 def _name_bytes(name: str | int, others: dict[str, Json]) -> int:
@@ -201,7 +206,7 @@ class JsonSet(Wire, tag=90):
             values += decode(self.text)  # each place has its own
         for place, value in zip(self.places, values):
             change.put(place, value)
-        return change.undo(self.db)
+        return change.undo(self.db, self.key)
 
 
 class JsonRemove(Wire, tag=91):
@@ -216,15 +221,15 @@ class JsonRemove(Wire, tag=91):
         by_parent: dict[Place, list[str | int]] = {}
         for place in self.places:
             by_parent.setdefault(place[:-1], []).append(place[-1])
-        parents = [value_at(change.document.root, place) for place in by_parent]
-        for parent, steps in zip(parents, by_parent.values()):
+        for place in sorted(by_parent, key=len, reverse=True):  # a removal shifts only the places below its parent
+            parent, steps = value_at(change.document.root, place), by_parent[place]
             if type(parent) is list:
-                change.remove_elements(parent, steps)  # type: ignore[arg-type]
+                change.remove_elements(place, parent, steps)  # type: ignore[arg-type]
                 continue
-            change.save_order(parent)
+            change.save_order(place, parent)
             for name in steps:
-                change.remove_member(parent, name)  # type: ignore[arg-type]
-        return change.undo(self.db)
+                change.remove_member(place, parent, name)  # type: ignore[arg-type]
+        return change.undo(self.db, self.key)
 
 
 class JsonSplice(Wire, tag=92):
@@ -240,8 +245,8 @@ class JsonSplice(Wire, tag=92):
     def apply(self, space: Keyspace) -> Undo:
         change = _Change(_document(space, self.db, self.key))
         for place, start, removed in self.arrays:
-            change.splice(value_at(change.document.root, place), start, removed, decode(self.text))
-        return change.undo(self.db)
+            change.splice(place, value_at(change.document.root, place), start, removed, decode(self.text))
+        return change.undo(self.db, self.key)
 
 
 class JsonAppend(Wire, tag=93):
@@ -256,7 +261,7 @@ class JsonAppend(Wire, tag=93):
         change = _Change(_document(space, self.db, self.key))
         for place, count in Counter(self.places).items():  # each change keeps the whole old string
             change.put(place, value_at(change.document.root, place) + self.text * count)
-        return change.undo(self.db)
+        return change.undo(self.db, self.key)
 
 
 class JsonMerge(Wire, tag=94):
@@ -271,7 +276,7 @@ class JsonMerge(Wire, tag=94):
         change = _Change(_document(space, self.db, self.key))
         old, patch = value_at(change.document.root, self.place), decode(self.text)
         if type(old) is dict and type(patch) is dict:
-            change.merge(old, patch)
+            change.merge(self.place, old, patch)
         else:
             change.put(self.place, _without_nulls(patch))
-        return change.undo(self.db)
+        return change.undo(self.db, self.key)

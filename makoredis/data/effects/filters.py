@@ -7,7 +7,7 @@ from makoredis.data.effects.base import Forget, Undo
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.values.bloom_filter import BloomFilter
 from makoredis.data.values.chunks import find
-from makoredis.data.values.cuckoo_filter import Change, CuckooFilter, take_back
+from makoredis.data.values.cuckoo_filter import Change, CuckooFilter
 
 
 class BloomCreate(Wire, tag=95):
@@ -131,9 +131,10 @@ class CuckooRemove(Wire, tag=100):
         value = _cuckoo_filter(space, self.db, self.key)
         undo = RestoreCuckoo.of(self.db, self.key, value)
         undo.changes.extend(value.remove(self.item) or ())
+        undo.noted(space)
         if value.is_compaction_due:
-            value.compact(is_thorough=False)
-        return undo.noted(space)
+            undo.replaced.extend(value.compact(is_thorough=False))
+        return undo
 
 
 class CuckooCompact(Wire, tag=101):
@@ -145,7 +146,7 @@ class CuckooCompact(Wire, tag=101):
     def apply(self, space: Keyspace) -> Undo:
         value = _cuckoo_filter(space, self.db, self.key)
         undo = RestoreCuckoo.of(self.db, self.key, value)
-        value.compact(is_thorough=True)
+        undo.replaced.extend(value.compact(is_thorough=True))
         return undo
 
 
@@ -156,26 +157,31 @@ class RestoreCuckoo(Wire):
     key: bytes
     size: int
     deletions: int
-    arrays: list[bytearray]
-    """The sub-filters that there were."""
+    count: int
+    """The number of sub-filters that there were."""
     changes: list[Change]
-    """What was changed in them."""
+    replaced: list[bytearray]
+    """The sub-filters that a compaction has replaced after those changes; empty without one."""
 
     @staticmethod
     def of(db: int, key: bytes, value: CuckooFilter) -> "RestoreCuckoo":
         """What brings back the filter as it is now, when it has been told what was changed."""
-        return RestoreCuckoo(db, key, value.size, value.deletions, list(value.arrays), [])
+        return RestoreCuckoo(db, key, value.size, value.deletions, len(value.arrays), [], [])
 
     def noted(self, space: Keyspace) -> "RestoreCuckoo":
         """Itself, after it has told the keyspace's frozen buffers what was overwritten."""
-        for array in self.arrays if space.has_frozen else ():
-            space.note_overwritten(array, [(at, bytes([old])) for each, at, old in self.changes if each is array])
+        if space.has_frozen:
+            value = space.by_id[self.db].get(self.key)
+            assert isinstance(value, CuckooFilter)
+            for number, array in enumerate(value.arrays[: self.count]):
+                space.note_overwritten(array, [(at, bytes([old])) for each, at, old in self.changes if each == number])
         return self
 
     def apply(self, space: Keyspace) -> None:
         value = _cuckoo_filter(space, self.db, self.key)
-        take_back(self.changes)
-        value.size, value.deletions, value.arrays = self.size, self.deletions, self.arrays
+        value.arrays = self.replaced or value.arrays
+        value.take_back(self.changes)
+        value.size, value.deletions, value.arrays = self.size, self.deletions, value.arrays[: self.count]
 
 
 def _cuckoo_filter(space: Keyspace, db: int, key: bytes) -> CuckooFilter:

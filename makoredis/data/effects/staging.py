@@ -6,7 +6,7 @@ Their keys are in the slot table's database, which no client can name. A `MoveVa
 from typing import Any
 
 from makoredis.base.record import Wire, changed, record
-from makoredis.data.effects.base import Undo
+from makoredis.data.effects.base import Undo, remove_moved
 from makoredis.data.encoding import decode_value
 from makoredis.data.encoding_stream import decode_items
 from makoredis.data.keyspace import Keyspace
@@ -27,7 +27,9 @@ class StageValue(Wire, tag=82):
     db: int = SLOT_TABLE_DB
 
     def apply(self, space: Keyspace) -> Undo:
-        return _PutStaged(self.key, decode_value(self.encoded) if self.encoded else None).apply(space)
+        if self.encoded:
+            return _PutStaged(self.key, decode_value(self.encoded)).apply(space)
+        return remove_moved(space, space.database(SLOT_TABLE_DB), self.key) or _PutStaged(self.key, None).apply(space)
 
 
 @record

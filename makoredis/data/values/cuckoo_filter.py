@@ -31,8 +31,8 @@ HEADER_BYTES: Final = _HEADER.size
 _SIZES_SINCE: Final = 4
 """The version of the RDB form that says more than the numbers of items and buckets."""
 
-Change = tuple[bytearray, int, int]
-"""A sub-filter, a place in it, what was there before."""
+Change = tuple[int, int, int]
+"""The number of a sub-filter, a place in it, what was there before."""
 
 
 class CuckooFilter(ModuleValue):
@@ -129,45 +129,52 @@ class CuckooFilter(ModuleValue):
 
     def _replace(self, hash: int, *, adds: bool) -> list[Change] | None:
         """Puts an item's fingerprint into a free place, or frees one. The last sub-filter goes first."""
-        for array in reversed(self.arrays):
+        for number in reversed(range(len(self.arrays))):
+            array = self.arrays[number]
             fingerprint, *starts = self._buckets(array, hash)
             old, new = (0, fingerprint) if adds else (fingerprint, 0)
             for start in starts:
                 at = array.find(old, start, start + self.bucket_bytes)
                 if at >= 0:
                     array[at] = new
-                    return [(array, at, old)]
+                    return [(number, at, old)]
         return None
 
     def _push_in(self, hash: int) -> list[Change] | None:
         """Puts a fingerprint in the place of another one of the last sub-filter, this one in its other bucket, and so
         on until there is a free place. None, and nothing has changed, if that takes too long."""
-        array, bucket_bytes = self.arrays[-1], self.bucket_bytes
+        number, array, bucket_bytes = len(self.arrays) - 1, self.arrays[-1], self.bucket_bytes
         fingerprint, start, _ = self._buckets(array, hash)
         count = len(array) // bucket_bytes
         changes: list[Change] = []
         for iteration in range(self.iterations_max):
             at = start + iteration % bucket_bytes
-            changes.append((array, at, array[at]))
+            changes.append((number, at, array[at]))
             array[at], fingerprint = fingerprint, array[at]
             start = (start // bucket_bytes ^ fingerprint * FACTOR) % count * bucket_bytes
             free = array.find(0, start, start + bucket_bytes)
             if free >= 0:
-                changes.append((array, free, 0))
+                changes.append((number, free, 0))
                 array[free] = fingerprint
                 return changes
-        take_back(changes)
+        self.take_back(changes)
         return None
 
-    def compact(self, *, is_thorough: bool) -> None:
+    def take_back(self, changes: list[Change]) -> None:
+        """Undoes changes of sub-filters."""
+        for number, at, old in reversed(changes):
+            self.arrays[number][at] = old
+
+    def compact(self, *, is_thorough: bool) -> list[bytearray]:
         """Moves fingerprints to earlier sub-filters, and drops those at the end that are free then.
 
-        Leaves the old sub-filters as they were: who has them can go back.
+        It works on copies, and returns the old sub-filters for the undo.
 
         Args:
             is_thorough: whether to go on when a sub-filter does not become free.
         """
-        arrays = self.arrays = list(map(bytearray, self.arrays))
+        old = self.arrays
+        arrays = self.arrays = list(map(bytearray, old))
         for index in range(len(arrays) - 1, 0, -1):
             left = 0
             for target in arrays[:index]:
@@ -177,6 +184,7 @@ class CuckooFilter(ModuleValue):
             elif left and not is_thorough:
                 break
         self.deletions = 0
+        return old
 
     # -- sizes
 
@@ -261,12 +269,6 @@ class CuckooFilter(ModuleValue):
         if not found.arrays or version > cls.version:
             raise reader.reader.fail("a cuckoo filter of an unknown form")
         return found
-
-
-def take_back(changes: list[Change]) -> None:
-    """Undoes changes of sub-filters."""
-    for array, at, old in reversed(changes):
-        array[at] = old
 
 
 def _power_of_two(number: int) -> int:

@@ -72,6 +72,11 @@ class Document(ModuleValue):
     def root(self, root: Json) -> None:
         self._root = root
 
+    @property
+    def unordered_root(self) -> Json:
+        """The whole value for an undo, which does not need `restore_order` to be finished."""
+        return self._root
+
     def __len__(self) -> int:
         return 1 + self.text_bytes // TEXT_BYTES_PER_ELEMENT
 

@@ -405,6 +405,7 @@ class Stream:
             shrink(self.groups)
         self.sums.consumers -= len(group.consumers)
         self.sums.pending -= len(group.pending)
+        group.sums = GroupSums()
         return group
 
     def without_entries(self) -> "Stream":

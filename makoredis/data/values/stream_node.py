@@ -18,6 +18,8 @@ Entry = tuple[StreamId, tuple[bytes, ...]]
 """An id, and field, value, field, value …"""
 Index = tuple[list[int], list[int], list[int]]
 """Milliseconds, sequence numbers and spans of some entries."""
+Cut = tuple[Index, bytes, int]
+"""Entries that were removed from a node, their bytes, and the length that the node's buffer had."""
 
 SEQUENCE_BITS: Final = 64
 SEQUENCE_MAX = 2**64 - 1
@@ -177,24 +179,36 @@ class Node:
         self.count -= 1
         self.last_id, self.body_bytes = last_id, body_bytes
 
-    def remove(self, start: int, stop: int) -> Index:
+    def remove(self, start: int, stop: int) -> Cut:
         """Removes the entries at the places `start` ≤ place < `stop`. Returns what `put_back` needs."""
         milliseconds, sequences, spans = self._milliseconds, self._sequences, self._spans
         removed = milliseconds[start:stop].tolist(), sequences[start:stop].tolist(), spans[start:stop].tolist()
+        packed = self._packed(start, stop)
         del milliseconds[start:stop]
         del sequences[start:stop]
         del spans[start:stop]
         self.count -= stop - start
         self.deleted += stop - start
-        return removed
+        return removed, packed, len(self.data)
 
-    def put_back(self, at: int, removed: Index) -> None:
-        """Undoes `remove`."""
+    def put_back(self, at: int, cut: Cut) -> int:
+        """Undoes `remove`. Returns by how much the buffer has grown: a node that was cold lacks deleted entries."""
+        removed, packed, data_bytes = cut
+        is_compacted = len(self.data) < data_bytes
+        if is_compacted:
+            offset = _end_of(self._spans[at - 1]) if at > 0 else 0
+            self.data[offset:offset] = packed
         self._milliseconds[at:at] = array("Q", removed[0])
         self._sequences[at:at] = array("Q", removed[1])
         self._spans[at:at] = array("Q", removed[2])
         self.count += len(removed[0])
         self.deleted -= len(removed[0])
+        offset = 0
+        for place in range(self.count if is_compacted else 0):
+            size = self._spans[place] & _SIZE_MASK
+            self._spans[place] = offset << _SIZE_BITS | size
+            offset += size
+        return len(packed) if is_compacted else 0
 
 
 def _end_of(span: int) -> int:

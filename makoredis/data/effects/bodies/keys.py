@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from makoredis.data.effects.base import Forget, PutBack, Undo, remove_key
+from makoredis.data.effects.base import Forget, PutBack, Undo, remove_key, remove_moved
 from makoredis.data.effects.declaring import applies
 from makoredis.data.effects.keys import Delete, MoveValue, PutValue, SetDeadline
 from makoredis.data.encoding import decode_value, encode_value
@@ -19,6 +19,8 @@ def delete(effect: Delete, space: Keyspace) -> Undo:
     database = space.by_id[effect.db]
     if space.config.counts_uses:
         database.uses.reset_count(effect.key)
+    if len(space.moves.unfinished) > 0 and (undo := remove_moved(space, database, effect.key)) is not None:
+        return undo
     return remove_key(database, effect.key)
 
 
@@ -72,6 +74,8 @@ def move_value(effect: MoveValue, space: Keyspace) -> Undo:
     assert value is not None
     if effect.is_copy:
         value = _shared_copy(value)
+    else:
+        space.moves.unfinished[effect.source_db, effect.source] = effect.db, effect.key
     move_value_note(effect, space)
     old = database.put(effect.key, value)
     deadline = database.set_deadline(effect.key, origin.deadline(effect.source))
@@ -108,4 +112,5 @@ class _MoveBack:
 
     def apply(self, space: Keyspace) -> None:
         move_value_note(self.move, space, True)
+        space.moves.unfinished.pop((self.move.source_db, self.move.source), None)
         self.restore.apply(space)

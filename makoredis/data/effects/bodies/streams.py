@@ -20,7 +20,10 @@ from makoredis.data.effects.streams import (
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.values.stream import Run, Stream, StreamId, pack_id, unpack_id
 from makoredis.data.values.stream_group import Consumer, Group, Pending, released
-from makoredis.data.values.stream_node import Index, Node
+from makoredis.data.values.stream_node import Cut, Node
+
+_Removed = tuple[StreamId, Node | None, int, Cut]
+"""A deleted entry: its node's key, that node if it has left the stream, the entry's place in it, and the entry."""
 
 
 def _stream_at(space: Keyspace, db: int, key: bytes) -> Stream:
@@ -99,10 +102,16 @@ def stream_trim(effect: StreamTrim, space: Keyspace) -> Undo:
     return _PutBackOldest(effect.db, effect.key, dropped, cut)
 
 
+def _put_back(stream: Stream, node_key: StreamId, at: int, cut: Cut) -> None:
+    grown_bytes = stream.edit(stream.open(node_key)).put_back(at, cut)
+    stream.resident_bytes += grown_bytes
+    stream.length += len(cut[0][0])
+
+
 class _PutBackOldest:
     """Inverse of StreamTrim: whole nodes, and what was cut from the node behind them."""
 
-    def __init__(self, db: int, key: bytes, nodes: list[Run], cut: Index | None) -> None:
+    def __init__(self, db: int, key: bytes, nodes: list[Run], cut: Cut | None) -> None:
         self.db = db
         self.key = key
         self.nodes = nodes
@@ -111,8 +120,7 @@ class _PutBackOldest:
     def apply(self, space: Keyspace) -> None:
         stream = _stream_at(space, self.db, self.key)
         if self.cut is not None:
-            stream.edit(stream.open(stream.nodes[0].key)).put_back(0, self.cut)
-            stream.length += len(self.cut[0])
+            _put_back(stream, stream.nodes[0].key, 0, self.cut)
         stream.replace(0, 0, self.nodes)
         stream.length += sum([node.count for node in self.nodes])
 
@@ -129,7 +137,8 @@ def stream_delete(effect: StreamDelete, space: Keyspace) -> Undo:
         found = stream.find(id)
         assert found is not None
         node, at = found
-        undo.removed.append((node, at, stream.edit(node).remove(at, at + 1)))
+        entry = stream.edit(node).remove(at, at + 1)
+        undo.removed.append((node.key, None if node.count else node, at, entry))
         stream.length -= 1
         if not node.count:
             stream.drop_node(node)
@@ -138,9 +147,9 @@ def stream_delete(effect: StreamDelete, space: Keyspace) -> Undo:
 
 
 class _PutBackEntries:
-    """Inverse of StreamDelete: (node, place, entry) in the order of removal."""
+    """Inverse of StreamDelete, with the entries in the order of their removal."""
 
-    def __init__(self, db: int, key: bytes, max_deleted_id: StreamId, removed: list[tuple[Node, int, Index]]) -> None:
+    def __init__(self, db: int, key: bytes, max_deleted_id: StreamId, removed: list[_Removed]) -> None:
         self.db = db
         self.key = key
         self.max_deleted_id = max_deleted_id
@@ -148,13 +157,12 @@ class _PutBackEntries:
 
     def apply(self, space: Keyspace) -> None:
         stream = _stream_at(space, self.db, self.key)
-        for node, at, entry in reversed(self.removed):
-            if node.count == 0:
+        for node_key, node, at, entry in reversed(self.removed):
+            if node is not None:
                 stream.edit(node).put_back(at, entry)
                 stream.add_node(node)
-            else:  # it may have been paged out since, and is another object then
-                stream.edit(stream.open(node.key)).put_back(at, entry)
-                stream.length += 1
+            else:
+                _put_back(stream, node_key, at, entry)
         stream.max_deleted_id = self.max_deleted_id
 
 
