@@ -1,17 +1,18 @@
-"""One consistent snapshot over all shards of a node: everything with a timestamp up to `W`, and nothing else.
+"""Applies committed log entries so that a node's replicas form one consistent snapshot over all shards.
 
-Chosen entries wait until the global watermark has passed their transactions; then those of all shards are applied
-together. At that point every dependency is decided: it has a timestamp of at most `W`, so either the watermark of its
-own epoch covers it, or a later epoch was announced together with how the earlier one ended.
+A shard's log may have half of a transaction whose other half is lost. So committed entries wait until `W`, the lowest
+watermark of all shards, has passed their transactions. Then those of all shards are applied together. At that point
+every dependency is decided: it has a timestamp of at most `W`, so either the watermark of its own epoch covers it, or a
+later epoch was announced together with the end of the earlier one.
 
 Transactions of one shard are applied in log order. A log is not sorted by timestamps, but those that conflict are in
 the same order in both, and the others commute.
 
-A shard that the node leads itself is ahead of the snapshot. There a key is read in place if it was not written since;
-any other read goes through the leader.
+A shard that the node leads itself is ahead of the snapshot. A key there is read directly if it was not written since
+the snapshot; any other read goes through the leader.
 
-The same holds for a replica that has waited for the snapshot for `PATIENCE_SECONDS`: it goes on alone with what is
-decided, so that a shard that is down costs the others neither memory nor checkpoints (`stragglers`).
+The same holds for a replica that has waited for `W` for `PATIENCE_SECONDS`. It goes on alone with the transactions that
+are decided, so that a shard which is down costs the others neither memory nor checkpoints (`stragglers`).
 """
 
 from collections import deque
@@ -23,62 +24,67 @@ from makoredis.txn.shard.participant import Participant
 from makoredis.txn.watermark.tracker import Knowledge
 
 PATIENCE_SECONDS = 2.0
-"""How long a committed transaction waits for the snapshot. Idle shards follow the others within a second."""
+"""A replica waits this long for `W` before it applies committed transactions alone. Idle shards catch up within a
+second."""
 MARKS = 8
-"""How often in that time the ends of the logs are noted."""
+"""The positions of the logs are noted this many times per `PATIENCE_SECONDS`, to find what has waited that long."""
 
 Local = Replica | Participant
 """A shard on this node: its replica, or the participant that leads it."""
 
 
 def replica_of(local: Local) -> Replica:
-    """It stays the same object while this node leads."""
+    """Returns a shard's replica on this node, which stays the same object while the node leads the shard."""
     return local.replica if isinstance(local, Participant) else local
 
 
 class Snapshot:
-    """All shards of one node at one timestamp."""
+    """The data of all shards on this node as of one timestamp. READONLY clients read it."""
 
     def __init__(self, replicas: Iterable[Replica], knowledge: Knowledge) -> None:
         self.knowledge = knowledge
         self.local: dict[int, Local] = {replica.shard: replica for replica in replicas}
-        """Every shard's replica or leader. Who replaces one by the other does it here too."""
+        """By shard, its replica or its leader on this node. Code that replaces one by the other has to update this
+        map."""
         self.absent: set[int] = set()
-        """Kept by the driver: the shards whose replica here has no data, or gets no more. Nothing waits for them."""
+        """The shards whose replica here has no data, or gets no more. The snapshot does not wait for them. The node
+        sets this."""
         self.outvoted: set[int] = set()
-        """Kept by the driver: the shards whose replica here is known to be wrong. It counts as if it were not here."""
+        """The shards whose replica here is known to be wrong, and is therefore not read. The node sets this."""
         self.disputed: set[int] = set()
-        """Kept by the driver: those, and the shards whose copies differ without a majority. They send no snapshot."""
+        """The outvoted shards, and those whose copies differ without a majority. They are not copied to other nodes."""
         self.ts = 0
-        """What is visible. Never decreases."""
+        """The snapshot shows the transactions up to this timestamp, which never decreases."""
         self.floor_ts = 0
-        """Before this, keys may have been in a shard that is removed by now."""
+        """The snapshot is incomplete below this timestamp, because some keys were then in a shard that has been
+        removed."""
         self.read_floor_ts = 0
         """Every session counts as having seen this timestamp, because a WAIT has been answered for it."""
         self.is_behind = False
-        """Whether `advance` had more to show than what goes into one step."""
+        """Whether `advance` has stopped after one step, and has more transactions to apply."""
         self.hold: Callable[[int], int] | None = None
-        """While values may be on disk: how far `advance` can go towards a timestamp without waiting for one."""
+        """With cold values, returns how far `advance` can go towards a timestamp without waiting for a disk read."""
         self.patience_seconds = PATIENCE_SECONDS
         self._marks: deque[tuple[float, dict[int, int]]] = deque()
-        """When the logs here were complete up to where."""
+        """Recent times, each with the timestamp up to which each local log was complete then."""
         self._overdue: dict[int, int] = {}
-        """By shard, how far its replica has to go without the snapshot."""
+        """By shard, the timestamp up to which its replica has waited too long for `W`, and goes on alone."""
 
     @property
     def is_whole(self) -> bool:
-        """Whether it can be read: not before everything is taken in that rows of a checkpoint may show."""
+        """Whether the snapshot can be read. After a start, it first has to reach the newest row of each checkpoint."""
         if not self.ts or self.ts < self.floor_ts:
             return False
         return all(self.ts >= each.rows_ts or shard in self.absent for shard, each in self.local.items())
 
     def has(self, shard: int) -> bool:
-        """Whether a shard is part of it: its replica here has everything up to `ts`."""
+        """Whether the snapshot includes a shard: its replica here is sound, and has everything up to `ts`."""
         local = self.local.get(shard)
         return local is not None and local.ts >= self.ts and shard not in self.absent and shard not in self.outvoted
 
     def tick(self, now: float) -> None:
-        """Time has passed; monotonic seconds. `advance` has to follow."""
+        """Notes which transactions have waited too long for `W`. `now` is in monotonic seconds, and `advance` has to
+        follow."""
         self.is_behind |= any(local.ts < min(self.ts, local.complete_to) for local in self.local.values())
         self.knowledge.applied_ts = min([self.knowledge.global_ts, *[local.ts for local in self.local.values()]])
         marks = self._marks
@@ -88,8 +94,8 @@ class Snapshot:
             self._overdue = marks.popleft()[1]
 
     def advance(self) -> bool:
-        """Moves all shards as far as the watermark and the entries here allow, or one step on the way there (any
-        timestamp up to there is a consistent state). Returns whether the snapshot has moved."""
+        """Applies committed transactions up to `W` on all shards, or one bounded step towards it. Returns whether the
+        snapshot has moved."""
         ts = self.ts if self.knowledge.is_outdated else self.knowledge.global_ts
         if ts <= self.ts and not (self.is_behind or self._overdue):
             return False
@@ -119,7 +125,7 @@ class Snapshot:
         return True
 
     def _catch_up(self, local: Local) -> None:
-        """One step of a replica that has come to this node after the snapshot had passed its log."""
+        """Applies one step of the log of a replica that is behind the snapshot, because it came to this node later."""
         rare_branch("replica: a late one catches up with the snapshot")
         ts = min(self.ts, local.complete_to)
         step = local.step_to(ts)
@@ -127,7 +133,7 @@ class Snapshot:
         self.is_behind |= step < ts and local.ts >= step
 
     def _pass(self) -> None:
-        """One step of each replica that has waited for long enough."""
+        """Applies one step of decided transactions in each replica that has waited too long for `W`."""
         overdue, self._overdue = self._overdue, {}
         for shard, ts in overdue.items():
             local = self.local.get(shard)
@@ -139,21 +145,21 @@ class Snapshot:
                 self._overdue[shard], self.is_behind = ts, True
 
     def may_read(self, session_ts: int) -> bool:
-        """Whether a session may read here that was acknowledged, or has read, what has this timestamp.
+        """Whether a session that has seen the data as of `session_ts` may read this snapshot.
 
-        It then has to remember `ts`: so its reads are monotonic on all nodes, and it reads its own writes.
+        The session then has to remember `ts`. So its reads never go back in time, and it sees its own writes.
         """
         return self.ts >= session_ts and self.ts >= self.read_floor_ts and self.is_whole
 
     def may_read_key(self, shard: int, db: int, key: bytes) -> bool:
-        """Whether a key can be read here. Otherwise its leader has to be asked."""
+        """Whether a key can be read from the snapshot. Otherwise its leader has to be asked."""
         if not self.has(shard):
             return False
         local = self.local[shard]
         return local.shows(db, key, self.ts) and key not in local.space.by_id[db].marked
 
     def may_read_all(self, shard: int = 0) -> bool:
-        """The same for every key, of all shards or of one (numbered from 1)."""
+        """Whether every key of a shard can be read from the snapshot. Shard 0 stands for all shards."""
         return all(self._shows_all(each) for each in ([shard] if shard else self.knowledge.shards))
 
     def _shows_all(self, shard: int) -> bool:
@@ -163,5 +169,5 @@ class Snapshot:
         return local.shows_all() and (local.ts == self.ts or local.written.latest() <= self.ts)
 
     def waiting_count(self) -> int:
-        """Transactions that are chosen, or executed by a leader here, and not visible."""
+        """Returns how many transactions are committed, or executed by a leader here, but not yet in the snapshot."""
         return sum(local.waiting_count() for local in self.local.values())

@@ -4,25 +4,25 @@ from collections.abc import Sequence
 
 
 class Waiter:
-    """Somebody with replies behind gates."""
+    """An object that waits at a gate, such as a batch with its replies."""
 
     def release(self) -> None:
-        """A gate it waits for has opened."""
+        """Is called when a gate at which this object waits opens."""
 
 
 class Gate(Waiter):
-    """One point of a shard's log that replies wait for. A gate may itself wait for others."""
+    """Holds replies back until the transactions that they show are final. A gate may itself wait at other gates."""
 
     __slots__ = ("is_open", "is_void", "waiters")
 
     def __init__(self) -> None:
         self.is_open = False
         self.is_void = False
-        """What it stands for was taken back: it never opens."""
+        """Whether the gate's transaction was rolled back, so that the gate never opens."""
         self.waiters: list[Waiter] = []
 
     def open(self) -> None:
-        """Lets everybody through, now and from now on."""
+        """Opens the gate for good, and releases its waiters."""
         self.is_open = True
         waiters, self.waiters = self.waiters, []
         for waiter in waiters:
@@ -30,19 +30,19 @@ class Gate(Waiter):
 
 
 class JointGate(Gate):
-    """Opens when all of its parts are open."""
+    """A gate that opens when several other gates, its parts, have all opened."""
 
     __slots__ = ("parts",)
 
     def __init__(self, parts: Sequence[Gate]) -> None:
         super().__init__()
         self.parts = list(parts)
-        """This has at least those that are closed."""
+        """The parts that are still closed, and perhaps some that have opened."""
         for part in parts:
             part.waiters.append(self)
 
     def release(self) -> None:
-        """One of the parts has opened."""
+        """Opens this gate if the part that has just opened was the last closed one."""
         parts = self.parts
         while len(parts) > 0 and parts[-1].is_open:
             parts.pop()
@@ -51,7 +51,7 @@ class JointGate(Gate):
 
 
 def void(gate: Gate) -> list[Gate]:
-    """What `gate` stands for was taken back. Returns it and all that will not open for that reason."""
+    """Marks a gate as void after a rollback, with all joint gates that wait for it. Returns these gates."""
     gate.is_void = True
     gates = [gate]
     for waiter in gate.waiters:

@@ -1,12 +1,13 @@
-"""The one scheduler of transactions over several shards: it begins each at the coordinator, and takes its verdict.
+"""Starts the cross-shard transactions of this node's clients at the coordinator, and takes their verdicts.
 
-A request executes at the shards if it can (`at_shards`), and otherwise fetches its values (`fetching`). Either way it
-is a member of a group commit, as `contention` decides, and begins when `window` has room.
+A request executes at the shards if it can (`at_shards`), and otherwise fetches its values (`fetching`). To save
+messages, the requests of several clients share one transaction: they are *members* of a *group*. `contention` forms the
+groups, and a group begins when `window` has room for another transaction.
 
-* A shared group has a single attempt. If that fails, nothing has happened and its members go again.
-* A shard's vote of no, for a full disk for example, sends the members to the other mode, which has the exact replies.
-* If members touch keys that they have not named, the run counts for nothing and the group *grows*: one with these keys,
-  too, takes over its locks. So what the names were made of, a counter for example, is still the same in the next run.
+* A shared group has a single attempt. If that fails, nothing has happened, and its members are grouped again.
+* If a shard votes no, for a full disk for example, the members fetch instead, which gives each command its exact reply.
+* If members touch keys that they have not named, the run is discarded and the group *grows*: a new group with these
+  keys too takes over its locks. So the values from which the names were made are still the same in the next run.
 * If watches of a group fail at the shards, those members are answered, and a group of the others takes over its locks.
 """
 
@@ -37,20 +38,21 @@ from makoredis.txn.messages import Part, TransactionId, WatchedKey
 from makoredis.txn.shard.slot_routing import decode_moved
 
 SECONDS_MAX = 0.04
-"""After running for so long, a group that fetches leaves its other members to the next one."""
+"""When a group's requests have run on fetched values for this many seconds, its remaining members go to the next
+group."""
 GROWTHS_MAX: Final = 3
-"""So often in a row a group passes its locks on, while others wait for them."""
+"""A group passes its locks on to a successor at most this many times, because other transactions wait for them."""
 PIPELINE_NAMES_MAX: Final = 2000
-"""With more keys, some of them not named by its commands, a pipeline's steps had better be run one by one."""
+"""A pipeline that needs more keys than this, some of them undeclared, is split and runs step by step."""
 NAMES_PER_TURN: Final = 500
 """With more keys than this, a request's next run waits for the next turn."""
 
 Effects = dict[int, list[Effect]] | None
-"""See `Combine`."""
+"""The effects that each shard has to commit; None if the transaction is to be aborted (`Combine`)."""
 
 
 class Operation(Entry):
-    """A transaction of operations on whole shards waits for its admission as this."""
+    """An internal transaction on whole shards, while it waits for room in the window."""
 
     def __init__(
         self, ticket: Hashable, parts: Mapping[int, Part], session: Session, is_read_only: bool, set_version: int
@@ -70,7 +72,7 @@ class Operation(Entry):
 
 
 class Scheduler:
-    """The requests of this node's clients that no single leader can run."""
+    """Schedules those requests of this node's clients that no single leader can run."""
 
     def __init__(self, node: Node, clients: ClientTable, leader: Leader, fetching: Fetching) -> None:
         self.node = node
@@ -83,10 +85,10 @@ class Scheduler:
         self.contention = Contention(node, self.window)
         self.home_last = HomeLast(leader, fetching)
         self.ended: list[Member] = []
-        """Each has its verdict, and with DONE its result. The router takes them."""
+        """The members whose transactions have ended, each with its verdict and any result. The router takes them."""
         self.committed_groups = 0
         self.committed_requests = 0
-        """Of the groups that could be shared."""
+        """The number of requests in the shared groups that have committed."""
         self._divisions: dict[Group, Division] = {}
         self._behind_fences: list[Member] = []
         self.behind_indexes: list[Member] = []
@@ -94,12 +96,12 @@ class Scheduler:
         self._begun: dict[Group, None] = {}
         """The groups that the coordinator has, until their verdicts are taken."""
         self._operations: set[Operation] = set()
-        """The operations that wait for their admission."""
+        """The internal transactions that wait for room in the window."""
 
     # -- arriving
 
     def add(self, session: Session) -> None:
-        """Takes a session's request, whose path is FETCH or AT_SHARDS."""
+        """Schedules a session's request that needs several shards. Its path is FETCH or AT_SHARDS."""
         member = Member(session)
         if session.request.path == FETCH:
             self.fetching.survey(member)
@@ -110,7 +112,7 @@ class Scheduler:
         self._start(member)
 
     def coordinate(self, ticket: Hashable, parts: Mapping[int, Part], session: Session, *, is_read_only: bool) -> None:
-        """Begins a transaction of operations on whole shards. It shares nothing, and its sender takes the verdict."""
+        """Schedules an internal transaction on whole shards. It joins no group, and its sender takes the verdict."""
         operation = Operation(ticket, parts, session, is_read_only, self.shards.knowledge.set_version)
         self._operations.add(operation)
         self.window.add(operation)
@@ -129,7 +131,7 @@ class Scheduler:
             )
 
     def _as_us(self, at: float) -> int:
-        """Returns a past time of the node's clock on the coordinator's."""
+        """Converts a past reading of the node's clock to the coordinator's clock, in microseconds."""
         return self.coordinator.now_us - int(1e6 * (self.shards.turn_began - at))
 
     def _start(self, member: Member) -> None:
@@ -159,14 +161,16 @@ class Scheduler:
             self._start(member)
 
     def pass_fences(self) -> None:
-        """Starts the requests whose sessions' fences have ended."""
+        """Starts the requests that have waited until an earlier, timed-out write of their client could no longer
+        run."""
         members, self._behind_fences = self._behind_fences, []
         for member in members:
             if member.is_live():
                 self._enter(member)
 
     def postpone(self, delays_us: dict[int, int]) -> None:
-        """Moves the deadlines of transactions as far as those of their requests have moved, by session id."""
+        """Extends each transaction's deadline by the delay that its requests were granted. `delays_us` is by session
+        id."""
 
         def delay_us(plan: Plan) -> int:
             ticket = plan.ticket
@@ -205,7 +209,7 @@ class Scheduler:
     # -- one group
 
     def begin(self) -> None:
-        """Begins the groups and the loans that need not wait."""
+        """Begins the waiting groups and loans for which there is room now."""
         if self.home_last.has_work() or self.home_last.has_guests():
             self.home_last.begin()
         if self.contention.has_work() or self.shards.is_round_delayed:
@@ -252,7 +256,7 @@ class Scheduler:
         return self.scripting.conditions.config.data.notify_events != 0
 
     def _combine(self, group: Group, results: Mapping[int, bytes]) -> Effects:
-        """All shards have voted. Returns None if nothing is to be committed."""
+        """Decides a group's transaction once all shards have voted. Returns the effects to commit, or None to abort."""
         self.contention.has_votes(group)
         if not group.is_shared and not group.members[0].is_live():
             return None
@@ -264,11 +268,13 @@ class Scheduler:
         return self.fetching.combine(group, results, self.coordinator.combined_ts(), partial(self._run, group))
 
     def _has_run_out(self, member: Member) -> bool:
-        """Returns whether a request's void runs have taken its whole timeout. Its deadline stands still during them."""
+        """Returns whether a request's discarded runs have used up its timeout. Its ordinary deadline stands still
+        during them."""
         return 1e6 * member.own_needs().seconds >= self.coordinator.timeouts.give_up_after_us
 
     def _count_votes(self, group: Group, results: Mapping[int, bytes]) -> Effects:
-        """The shards commit what they have prepared, unless one votes no or a blocked client would be overtaken."""
+        """Lets the shards commit what they have prepared, unless one votes no, a watch fails, or a blocked client would
+        be overtaken."""
         division = self._divisions[group]
         if not division.take_votes(results):
             self._fetch_instead(group)
@@ -289,7 +295,8 @@ class Scheduler:
         return None if overtakers else {}
 
     def _fail_watches(self, group: Group, changed: set[WatchedKey]) -> None:
-        """Answers the members with a failed watch. The others keep their locks, so no write can fail theirs."""
+        """Answers the members whose watch has failed. The others keep their locks, so that no write can fail their
+        watches too."""
         members, group.members, group.may_repeat = group.members, [], True
         for member in members:
             if changed.isdisjoint(member.request.watches):
@@ -308,7 +315,7 @@ class Scheduler:
             self.clients.defer(partial(self._start, member))
 
     def _run(self, group: Group, scratch: Scratch) -> None:
-        """Runs the members that there is time for. The others leave."""
+        """Runs a group's members on the fetched values. Those for which no time is left go to a later group."""
         now, missing, members = self.node.now, scratch.missing, group.members
         latest = now() + SECONDS_MAX
         for count, member in enumerate(members, 1):
@@ -333,7 +340,8 @@ class Scheduler:
             self._grow(group, missing)
 
     def _grow(self, group: Group, missing: Missing) -> None:
-        """Passes members and locks on to a group that has these keys, too, if there may be one."""
+        """Replaces a group by one that also has the missing keys, unless they are too many or it has grown too
+        often."""
         more = {name: int(self.shards.slots.shard_of(name[1])) for name in missing.names}
         is_much = missing.needs_all_shards() or len(more) > NAMES_MAX
         if is_much or group.growths >= GROWTHS_MAX or not self.coordinator.liveness.hears(more.values()):
@@ -352,7 +360,7 @@ class Scheduler:
     # -- verdicts
 
     def finished(self, group: Group, result: Finished) -> None:
-        """A group's transaction is over."""
+        """Takes the verdict of a group's transaction, and answers or restarts each member."""
         del self._begun[group]
         self.contention.ended(group, is_answered=result.verdict is Verdict.DONE)
         self.contention.expose(result.exposed, result.further)
@@ -385,7 +393,7 @@ class Scheduler:
                 self._end(member, verdict)
 
     def _declined(self, group: Group, result: Finished) -> None:
-        """Nothing was done."""
+        """Restarts or fails the members of a group whose transaction was given up without any effect."""
         others: list[Member] = []
         for member in group.members:
             if member.needs is not None and member.needs.missing is not None:
@@ -400,7 +408,7 @@ class Scheduler:
         self.contention.declined(group, others, set(result.blocked))
 
     def _ran(self, member: Member) -> None:
-        """A run in a workspace is over: the request has its result, or starts again with what it has lacked."""
+        """Ends a request that has run on fetched values, or starts it again with the keys that it has lacked."""
         missing, request = member.own_needs().missing, member.request
         if missing is None:
             self._end(member, Verdict.DONE)
@@ -419,7 +427,7 @@ class Scheduler:
             self._start(member)
 
     def _split(self, member: Member) -> None:
-        """Hands a pipeline back, of which nothing has happened, to be run in smaller pieces."""
+        """Returns a pipeline that has had no effect to the router, which runs it in smaller pieces."""
         member.request.set_result(b"", 0, NO_NANOS, Stop.SPLIT)
         self._end(member, Verdict.DONE)
 

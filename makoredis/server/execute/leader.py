@@ -1,15 +1,16 @@
-"""A shard's leader runs a turn's requests, of its own node's clients and of others', and answers when they are final.
+"""A shard's leader runs each turn's batch of requests, and answers them when their results are final.
 
-The requests fall into transactions so that none waits on another's account:
+Requests share a transaction, and so one log record and one wait. They are kept apart where sharing would make one
+client wait for something that only another needs:
 
-* Reads of keys on which nothing is pending are answered at once.
+* Reads of keys without a pending write are answered at once.
 * The other reads, and the writes, are one transaction each for every set of shards whose pending work they see.
 * A transaction that only publishes is not logged where no peer or feed consumer could read it.
 * Requests on the fast path that depend on nothing pending are one transaction, ahead of the others.
-* Requests behind the same queued cross-shard transactions get one place, and run together there.
+* Requests behind the same queued cross-shard transactions get one place in the shard's order, and run together there.
 * A request that borrows keys of other shards becomes a *guest* (`crossshard.home_last`).
-* A request that has to wait, for a lock or a lease, or that cannot share a transaction, goes to the participant's
-  queue. The same loop runs it from there (`performing`).
+* A request that has to wait, for a lock or a lease, or that cannot share a transaction, goes to the shard's
+  `Participant`, which runs it later through the same loop (`performing`).
 """
 
 from collections.abc import Callable
@@ -56,7 +57,7 @@ from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.pending import NO_SHARDS
 
 CLOCK_SECONDS: Final = 0.0005
-"""A transaction that begins later in its turn reads the wall clock again."""
+"""A transaction that begins more than this many seconds into its turn reads the wall clock again."""
 
 
 class Batch(AtGate):
@@ -72,20 +73,21 @@ class Batch(AtGate):
         """Before the run, the highest timestamp that the clients have seen; then that of the results."""
         self.now_ms = 0
         self.authority = 0
-        """See `Submit` for these two."""
+        """The version of users and definitions under which the requests were admitted. `Submit` also describes
+        `now_ms`."""
 
     def of(self, requests: list[Request]) -> "Batch":
-        """Some of its requests; this very batch if they are all."""
+        """Returns a batch with only these requests, which is this batch itself if none is left out."""
         return self if len(requests) == len(self.requests) else self.with_requests(requests)
 
     def with_requests(self, requests: list[Request]) -> "Batch":
-        """Returns a new batch of the same origin."""
+        """Returns a new batch with these requests, for the same node and shard."""
         part = Batch(self.leader, self.node, self.incarnation, self.shard, requests)
         part.ts, part.now_ms, part.authority = self.ts, self.now_ms, self.authority
         return part
 
     def refuse(self) -> None:
-        """Turns away requests that have not begun."""
+        """Tells the clients' node that these requests have not run, so that it retries them."""
         for request in self.requests:
             self.leader.shards.turn_away(self.ticket(request))
 
@@ -103,7 +105,7 @@ class Batch(AtGate):
             gate.waiters.append(self)
 
     def release(self) -> None:
-        """The results are final."""
+        """Hands the batch's results, which are now final, to the node of its clients."""
         shards, requests = self.leader.shards, self.requests
         if self.node == shards.node:
             self.leader.final.append(self)
@@ -113,7 +115,8 @@ class Batch(AtGate):
         shards.send(NodeId(self.node), BatchAnswered(self.incarnation, self.ts, sessions, sequences, attempts, results))
 
     def turn_away(self) -> None:
-        """The gate never opens. The retries find out whether the requests were executed."""
+        """Tells the clients' node to retry, because the batch's gate is void. The retries find out whether the requests
+        took effect."""
         for request in self.requests:
             if self.node != self.leader.shards.node or request.batch is self:
                 request.set_batch(None)
@@ -132,7 +135,7 @@ class Deferred(AtGate):
 
 
 class EmptyReply(AtGate):
-    """Answers an operation when its gate opens."""
+    """Sends an empty reply to an internal operation when the gate at which it waits opens."""
 
     def __init__(self, shards: Shards, ticket: Ticket) -> None:
         self.shards = shards
@@ -143,7 +146,7 @@ class EmptyReply(AtGate):
 
 
 class Leader:
-    """The shards that this node leads."""
+    """Executes batches of requests on all shards that this node leads."""
 
     def __init__(
         self,
@@ -166,24 +169,27 @@ class Leader:
         self.final: list[Batch] = []
         """Batches of this node's clients whose results may leave. The router takes them."""
         self.woken: list[WakeWaiter] = []
-        """Blocked clients of this node whose commands are worth another try; likewise."""
+        """The blocked clients of this node whose keys have changed, so that their commands should be tried again."""
         self.guests: list[tuple[Participant, Batch]] = []
-        """Requests on the path HOME, each in a batch of its own, with its home. The scheduler takes them."""
+        """The requests that have to borrow keys of other shards, each with the shard that runs it. The scheduler takes
+        them."""
         self.waiters: dict[int, Waiters] = {}
-        """By shard. The leadership of each may be over (`tick`)."""
+        """By shard, the clients that are blocked on its keys. `tick` drops those of a leadership that has ended."""
         self.hold: Callable[[Batch], Batch] | None = None
-        """While values may be on disk: keeps the requests that need one, to `run` them later, and returns the rest."""
+        """With cold values, holds back the requests that need a disk read, to `run` them later. It returns the other
+        requests."""
         self.throttle: Callable[[Batch], Batch] | None = None
-        """While there are search indexes: the same for the writers of documents (`indexing`)."""
+        """With search indexes, holds back writers of documents while the indexing lags (`indexing`). It returns the
+        other requests."""
         self.is_stopping = False
         """Whether other nodes' requests are turned away, because their results might not leave any more."""
         self._count_receivers = pubsub.count_receivers
         self._stream = stream
         self._is_clock_fresh = False
-        """Whether the next transaction may go by the time of the turn."""
+        """Whether the clock reading from the start of the turn is recent enough for the next transaction."""
 
     def serving(self, shard: int) -> Participant | None:
-        """The shard's leader if it is on this node and has its lease."""
+        """Returns the shard's participant if this node leads the shard and holds its lease."""
         self._is_clock_fresh = self.node.now() - self.shards.turn_began < CLOCK_SECONDS
         return self.shards.serving(ShardId(shard))
 
@@ -201,7 +207,7 @@ class Leader:
             batch.turn_away()
 
     def run(self, batch: Batch) -> None:
-        """Runs a batch. Each request gets a result, or is turned away."""
+        """Runs a batch. Each request either gets a result, or is returned to its node for a retry."""
         if self._is_outdated(batch):
             rare_branch("authority: a batch is outdated")
             batch.refuse()
@@ -314,7 +320,8 @@ class Leader:
             _hand_back(batch.of(returned))
 
     def _run_fast(self, participant: Participant, batch: Batch) -> list[Request]:
-        """Runs the recorded requests that a successor would repeat exactly, and votes for them. Returns the others."""
+        """Runs the fast path's requests that a new leader could repeat with the same result, and votes for them.
+        Returns the others."""
         if participant.proposals.has_uncommitted_facts() or participant.space.config.notify_events:
             return batch.requests
         execution = self._begin(participant, is_write=True)
@@ -346,7 +353,8 @@ class Leader:
         return others
 
     def needs_checks(self, participant: Participant) -> bool:
-        """Whether each command needs a look of its own: for refused writes, its size, or notifications of misses."""
+        """Whether each command must be checked by itself: because writes are refused, sizes are measured, or misses are
+        announced."""
         return (
             self.conditions.leader_refusal(participant.space) is not None
             or self.conditions.notes_misses
@@ -372,7 +380,8 @@ class Leader:
                 self.shards.turn_away(ticket)
 
     def _takes_guest(self, batch: Batch, request: Request) -> bool:
-        """False: the shard is not led here, or its deduplication table has the request."""
+        """Accepts a request that has to borrow keys. Returns False if the shard is not led here, or has answered the
+        request before."""
         participant = self.shards.leading(batch.shard)
         if participant is None or participant.in_place.has_answered(batch.incarnation, request.id, request.sequence):
             return False
@@ -385,7 +394,8 @@ class Leader:
     def _run_group(
         self, participant: Participant, batch: Batch, *, is_write: bool, awaited: frozenset[int] = NO_SHARDS
     ) -> None:
-        """Runs requests in as few transactions as their size allows. Their keys show pending work of `awaited`."""
+        """Runs requests in as few transactions as their size allows. `awaited` has the other shards for which their
+        replies wait."""
         # Only the network makes a copy late. But a parked request is served only while it is its session's last one.
         if batch.node != self.shards.node or participant.is_synchronous or len(participant.awaited.names) > 0:
             batch = batch.of(self._admit(participant, batch))
@@ -428,7 +438,8 @@ class Leader:
         return request.stop == Stop.DECLINED and self.node.now() - self.shards.turn_began > limits.PIPELINE_SECONDS_MAX
 
     def _admit(self, participant: Participant, batch: Batch) -> list[Request]:
-        """Drops late copies. With synchronous execution an earlier group may have locked keys of this one."""
+        """Returns the requests that may run now. Late duplicates are dropped; with synchronous execution, those on
+        locked keys are queued."""
         in_place, requests = participant.in_place, batch.requests
         while participant.is_synchronous:  # those that queue for locks may stand in the way of further ones
             locked = [each for each in requests if in_place.locked(each.names(), is_exclusive=each.is_write)]
@@ -456,7 +467,7 @@ class Leader:
         return execution
 
     def _commit(self, execution: Execution, batch: Batch) -> None:
-        """Logs a transaction with its results, and has them wait until they are final."""
+        """Logs a transaction if it needs a record, and makes its batch wait until the results are final."""
         participant, access = execution.leader(), execution.access
         in_place, pending = participant.in_place, participant.pending
         if execution.watching is not None:
@@ -528,7 +539,7 @@ class Leader:
         return in_place.commit(names, None, _logged(batch) if may_retry else None, len(requests))
 
     def turn_away(self, gates: list[Gate]) -> None:
-        """These gates never open."""
+        """Returns the requests at these void gates to their nodes for a retry."""
         for gate in gates:
             waiters, gate.waiters = gate.waiters, []
             for waiter in waiters:
@@ -554,7 +565,8 @@ class Leader:
         return waiters
 
     def _park(self, participant: Participant, batch: Batch, request: Request) -> None:
-        """A client with tracking is not parked: its node has to note what it reads before each try."""
+        """Keeps a blocked request at this leader until its keys change. A tracking client is left out, because its node
+        has to note each read."""
         blocked = request.blocked_on
         if blocked is None or request.path == SIGNED:
             return
@@ -581,7 +593,7 @@ class Leader:
             answer.release()
 
     def register(self, sender: NodeId, message: AwaitKeys) -> None:
-        """A node wants to be woken."""
+        """Registers a node's blocked client, so that the node is told when one of the client's keys changes."""
         replica = self.shards.replicas.get(ShardId(message.shard))
         participant = None if replica is None or replica.term != message.term else replica.participant
         if participant is None:
@@ -601,12 +613,12 @@ class Leader:
             waiters.backdate((message.incarnation, message.session), message.sequence, message.waited_us)
 
     def peer_gone(self, node: NodeId) -> None:
-        """A node's clients may be gone, and must not get elements."""
+        """Dismisses the blocked clients of a node that has gone silent, so that no element is popped for them."""
         for waiters in self.waiters.values():
             waiters.dismiss_node(node)
 
     def remote_waiter_count(self) -> int:
-        """How many clients of other nodes wait here."""
+        """Returns how many clients of other nodes are blocked at this node's leaders."""
         counts = [each for waiters in self.waiters.values() for each in waiters.count_by_node.items()]
         return sum([count for node, count in counts if node != self.shards.node])
 
@@ -615,7 +627,7 @@ class Leader:
         return len(self.waiters) > 0 and any(waiters.has_work() for waiters in self.waiters.values())
 
     def serve_waiters(self) -> None:
-        """Serves the clients whose keys were changed outside a batch."""
+        """Serves the blocked clients whose keys were changed outside a batch, as by a cross-shard transaction."""
         for shard, waiters in list(self.waiters.items()):
             participant = waiters.participant
             if participant.awaited.ready and self.serving(shard) is participant and not self.needs_checks(participant):
@@ -635,7 +647,8 @@ class Leader:
         waiters.follow_ended(execution.tries or [])
 
     def tick(self) -> None:
-        """Ends the queues of leaderships that are over or empty, and the tries that take too long."""
+        """Drops the queues of blocked clients that are empty or whose leadership has ended, and times out woken
+        clients' tries."""
         for shard, waiters in list(self.waiters.items()):
             replica = self.shards.replicas.get(ShardId(shard))
             if replica is None or replica.participant is not waiters.participant or not waiters.by_origin:
@@ -647,12 +660,13 @@ class Leader:
 
 
 def _order(group: tuple[bool, frozenset[int], int]) -> tuple[bool, int]:
-    """Reads go before writes, and what waits for fewer shards goes first: later groups see what earlier ones do."""
+    """Sorts reads before writes, and groups that wait for fewer shards first, because later groups inherit the waits of
+    earlier ones."""
     return group[0], len(group[1])
 
 
 def _is_apart(participant: Participant, batch: Batch, request: Request) -> bool:
-    """Whether a request goes to the participant's queue, whatever is in the shard's order."""
+    """Whether a request cannot share the batch's transaction, and has to wait in the participant's queue."""
     in_place = participant.in_place
     if request.path > SIGNED or request.part is not None:
         return True
@@ -691,7 +705,8 @@ def _names(execution: Execution, batch: Batch) -> list[Name]:
 
 
 def _logged(batch: Batch) -> JointAnswers | None:
-    """What the deduplication table keeps. A request of which nothing has run may run on a retry."""
+    """Returns a batch's replies for the deduplication table. A request that has not run is left out, so that a retry
+    runs it."""
     sessions: list[int] = []
     sequences: list[int] = []
     replies: list[bytes] = []

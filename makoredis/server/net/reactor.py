@@ -1,5 +1,7 @@
-"""The turn: everything that is ready is read, parsed and executed; then one entry, one hand-over to the disk, and one
-send per connection (docs/architecture.md).
+"""The event loop, which serves clients in *turns* (docs/internals/architecture.md).
+
+A turn reads, parses and executes the input of all connections that have some. Its writes then share one log entry and
+one write to the disk, and each connection gets one send. So the cost per request falls as the load rises.
 
 The reactor owns an *inner* epoll with all client sockets, the listeners and the disk's eventfd. One trio task waits
 until the inner epoll has something, and handles it without awaiting anything. Measured with `redis-benchmark -c 50` on
@@ -49,32 +51,34 @@ from resp.encode import encode
 from resp.replies import Error
 
 READ_BYTES: Final = 64 * 1024
-"""Read from one connection per turn; more waits for the next turn, so that no client starves the others."""
+"""A turn reads at most this many bytes from one connection, so that no client starves the others."""
 VISIT_SECONDS: Final = 0.1
-"""Turns go on for so long before trio's other tasks get their turn: the one that waits for signals."""
+"""Turns follow each other for this many seconds before trio may run its other tasks, such as the one that waits for
+signals."""
 LINGER_SECONDS: Final = 0.05
-"""After a turn the inner epoll itself is waited on for so long before trio is. A wait through trio costs some 30 µs, a
-fifth of a turn with 50 clients; under load the next request is never far, nor the next entry for a follower, and the
-timer runs in between."""
+"""After a turn, the reactor waits on its own epoll for this many seconds before it yields to trio. A wait through trio
+costs some 30 µs, a fifth of a turn with 50 clients, and under load the next input is never far."""
 SHORT_LINGER_SECONDS: Final = 0.001
-"""The same while something is due soon: an entry that gathers, delayed frames."""
+"""Replaces `LINGER_SECONDS` while something is due soon, such as a delayed log entry or delayed frames."""
 CONGESTION_SLEEP_SECONDS: Final = 0.001
-"""Between looks at the sockets while the disk has to catch up."""
+"""While the disk has to catch up, the reactor sleeps this long between two polls of the sockets."""
 REQUESTS_PER_LOOK: Final = 64
-"""A client's requests that run before its waiting replies are measured."""
+"""This many commands of a client may run before the size of its unsent replies is checked again."""
 OUTPUT_BYTES_PAUSE: Final = 256 * 1024 * 1024
 """While more than this waits to be sent to a client, its requests wait too. They are still received, up to
 `client-query-buffer-limit`, because many clients send all of a pipeline before they read."""
 STALL_SECONDS: Final = 2.0
 """A client at both limits that takes no replies for this long gets an error in place of its waiting requests."""
 CLOSE_SECONDS: Final = 5.0
-"""A client that the server closes has so long to get its last reply, and as long again whenever it has read some."""
+"""A client that the server closes has this many seconds to read its last replies. The time starts again whenever it
+reads some."""
 UNAUTHENTICATED_BYTES_MAX: Final = 1024 * 1024
-"""Before a login, this replaces both limits."""
+"""Until a client has logged in, this many bytes limit both its waiting input and its unsent replies."""
 REPLY_BYTES_MAX: Final = 8 * 1024 * 1024
 """A client's commands run in portions whose replies are likely to be shorter than this."""
 EVENTS_MAX: Final = 1024
-"""Of one turn. Each poll allocates room for its events, which costs less for a few."""
+"""A turn handles at most this many epoll events. Each poll allocates room for its events, so a small limit is
+cheaper."""
 _PIPELINE_TOO_LONG: Final = Error(
     b"ERR the pipeline exceeds client-query-buffer-limit while its replies are not read; "
     b"this command and those after it were not executed"
@@ -86,7 +90,7 @@ def _output_bytes_max(session: Session) -> int:
 
 
 class Stages:
-    """The events that concern all stages, which the server hands to each in order."""
+    """The hooks by which the reactor tells the rest of the server that a turn or a session begins or ends."""
 
     def begin_turn(self) -> None: ...
 
@@ -99,7 +103,7 @@ class Stages:
 
 
 class Reactor:
-    """Sockets in, replies out."""
+    """Reads the clients' sockets, hands their commands to the dispatcher, and sends the replies."""
 
     def __init__(
         self,
@@ -127,7 +131,7 @@ class Reactor:
         self.epoll = select.epoll()
         self._poll = self.epoll.poll
         self.sessions: dict[int, Session] = {}
-        """By file descriptor, all whose sockets are open."""
+        """All sessions with an open socket, by file descriptor."""
         self.flush_queue: list[Connection] = []
         self._deferred: set[Session] = set()
         """The backlogs of these sessions continue in the next turn."""
@@ -136,7 +140,7 @@ class Reactor:
         self._active_since = 0.0
         """No client that may time out has been idle since an earlier time."""
         self.visit_seconds: float = VISIT_SECONDS
-        """0: every wait goes through trio."""
+        """How long turns follow each other without yielding to trio. With 0, every wait goes through trio."""
         self._jobs = node.jobs
         self._ready_jobs = node.jobs.ready
         self._has_input = False
@@ -144,7 +148,7 @@ class Reactor:
         self._turn_seconds = 0.0
         self._turn_number = 0
         self.turns = Histogram()
-        """How long each turn with input took, without the slice behind it."""
+        """The durations of the turns that had input, without the background jobs that ran after them."""
         self._watched: dict[int, Callable[[int], None]] = {}
         self._of_peers: set[int] = set()
         """These descriptors are known not to be listeners for clients."""
@@ -152,7 +156,8 @@ class Reactor:
         self.doors = Doors(self, config, stats, dispatcher.acl)
 
     def watch(self, fd: int, events: int, on_event: Callable[[int], None]) -> None:
-        """Has a function called with what is ready at a descriptor that is no client's (the nodes' connections)."""
+        """Calls `on_event` whenever a descriptor that is not a client's is ready, such as a connection to another
+        node."""
         if fd in self._watched:
             self.epoll.modify(fd, events)
         else:
@@ -160,17 +165,17 @@ class Reactor:
         self._watched[fd] = on_event
 
     def unwatch(self, fd: int) -> None:
-        """Ends that."""
+        """Stops watching a descriptor that `watch` has registered."""
         self._of_peers.discard(fd)
         if self._watched.pop(fd, None) is not None:
             self.epoll.unregister(fd)
 
     def watch_output(self, before_output: Callable[[Session], None]) -> None:
-        """Has a function called for each open session whose replies are about to be sent."""
+        """Registers a function that is called for each open session just before its replies are sent."""
         self._before_output = before_output
 
     def descriptors(self) -> list[int]:
-        """The epoll and all that it watches."""
+        """Returns the descriptors of the epoll and of everything that it watches."""
         return [self.epoll.fileno(), *self.sessions, *self._watched]
 
     async def run(self) -> None:
@@ -239,12 +244,12 @@ class Reactor:
         return self._jobs.pause_seconds() if self._has_input else 0.0
 
     def run_slice(self) -> None:
-        """Gives the jobs one slice, within a turn that has begun."""
+        """Runs the background jobs for one time slice, within a turn that has begun."""
         self._jobs.run_slice(has_input=self._has_input, turn_seconds=self._turn_seconds)
         self._has_input, self._turn_seconds = False, 0.0
 
     def _turn(self, events: list[tuple[int, int]]) -> None:
-        """Reads and runs what is there, proposes and sends what comes of it."""
+        """Reads and executes the input that is ready, and then sends the resulting log entries and replies."""
         sessions, clients = self.sessions, self.clients
         began: float = monotonic()
         self._turn_number += 1
@@ -282,9 +287,9 @@ class Reactor:
             self.timer.rearm()
 
     def serve_while_busy(self, running: Session | None) -> None:
-        """A small turn within one, while a script of `running` runs: other clients are read and answered, nothing else.
+        """Reads and answers the other clients while a long script of `running` has the thread.
 
-        Nothing that they may do now changes the state, so there is nothing to propose.
+        The commands that are allowed meanwhile change no data, so nothing has to be logged.
         """
         self._turn_number += 1
         for fd, event in self.epoll.poll(0):
@@ -321,7 +326,7 @@ class Reactor:
     # -- reading
 
     def _readable(self, session: Session) -> None:
-        """Reads, parses and dispatches. What goes wrong ends this session alone."""
+        """Reads, parses and dispatches a session's input. An unexpected exception ends only this session."""
         try:
             self._read(session)
         except Fatal:
@@ -363,7 +368,8 @@ class Reactor:
         self._advance(session)
 
     def _advance(self, session: Session) -> None:
-        """Runs a session's backlog as far as it can run now. Then it decides whether the socket is read."""
+        """Runs a session's waiting commands until one has to wait, and then decides whether to go on reading its
+        socket."""
         connection = session.connection
         while connection.backlog and session.wait.reason is None:
             if connection.is_full or connection.phase is not OPEN or not self._run_portion(session):
@@ -445,9 +451,10 @@ class Reactor:
             self.close(session, None)
 
     def _input_ended(self, session: Session) -> None:
-        """A client that has shut down its side may still read (`socat`, `nc -N`): it gets what waits for the log.
+        """Handles a client that has closed its sending side. It may still read, as `nc -N` does, so it gets its
+        outstanding replies.
 
-        Who waits for keys must not get an element that it may never see.
+        A blocked client is closed instead, because it must not pop an element that it may never receive.
         """
         connection = session.connection
         if session.has_more():
@@ -459,8 +466,8 @@ class Reactor:
             self.clients.hang_up(session)
 
     def _lose(self, session: Session, reason: str) -> None:
-        """The connection is gone. A client that has sent a pipeline and closed expects all of it to run,
-        unless it has let so many replies pile up that its socket was full."""
+        """Handles a broken connection. The commands that were received still run, because a client may send a pipeline
+        and close. They are dropped if the client had stopped reading its replies."""
         connection = session.connection
         if connection.phase is not OPEN or connection.unsent.size > 0 or not session.has_more():
             self.close(session, reason)
@@ -470,7 +477,7 @@ class Reactor:
             self.clients.resume(session)
 
     def _broken(self, session: Session) -> None:
-        """A command failed in a way that it should not: says so, and ends the session."""
+        """Logs an unexpected exception of a command, and ends its session with an error."""
         console.log("error", f"a command of client {session.address} failed:\n{traceback.format_exc()}")
         self._end_with(session, INTERNAL_ERROR)
         if session.request.state is State.IDLE:  # nothing would end its wait
@@ -499,7 +506,7 @@ class Reactor:
     # -- writing
 
     def flush(self) -> None:
-        """Sends what this turn has made ready."""
+        """Sends this turn's replies to the clients, and its messages to the other nodes."""
         while self.flush_queue:
             queue = self.flush_queue[:]
             self.flush_queue.clear()
@@ -573,7 +580,7 @@ class Reactor:
         return True
 
     def check_output_limit(self, session: Session) -> None:
-        """Closes a client that does not read what it is sent."""
+        """Closes a client whose unsent replies exceed `client-output-buffer-limit`."""
         limits = self.config.output_limits["pubsub" if session.subscription_count() else "normal"]
         if session.connection.unsent.exceeds(limits, self.node.now()):
             self.clients.close_unread(session, "output buffer limit")
@@ -629,14 +636,15 @@ class Reactor:
         return not all(leaders.answers(shard) for shard in leaders.groups)
 
     def _check_overdue_input(self, session: Session) -> None:
-        """Ends the refusals behind a timeout when the pipeline or the outage is over."""
+        """Stops failing a client's commands at once after a timeout, when its pipeline or the outage is over."""
         connection = session.connection
         is_quiet = not connection.backlog and self.clock.steady - connection.last_active > PATIENCE_SECONDS
         if is_quiet or not (len(session.unfenced) > 0 or self._lacks_leader()):
             session.end_overdue_input()
 
     def _drop_if_abandoned(self, session: Session) -> None:
-        """A closed client's commands wait for the metadata leader, and it may have sent them again (`in_flight`)."""
+        """Drops a closed client's commands that wait for the metadata leader, because it may have sent them again
+        (`in_flight`)."""
         if self.clock.steady - session.connection.last_active > PATIENCE_SECONDS:
             self._end_with(session, timeout_error(may_have_effect=False))
 
@@ -650,7 +658,7 @@ class Reactor:
     # -- connections
 
     def adopt(self, sock: socket.socket, database: int, *, ignores_maxmemory: bool = False) -> None:
-        """Begins a session of this server's own, which may do everything; somebody else has the other end."""
+        """Begins an internal session with all rights on a socket whose other end belongs to this server's own code."""
         sock.setblocking(False)
         session = self.stages.new_session(sock, INTERNAL, INTERNAL)
         session.log_in(ALL_RIGHTS, Login.DONE)
@@ -665,7 +673,8 @@ class Reactor:
         self.epoll.register(session.connection.fd, READABLE)
 
     def close(self, session: Session, reason: str | None) -> None:
-        """Closes a socket: its client is gone, or `ClientTable.close` has come to its end or to its deadline."""
+        """Closes a session's socket at once, because its client is gone, or `ClientTable.close` has finished or timed
+        out."""
         connection = session.connection
         if connection.phase is Phase.CLOSED:
             return

@@ -1,11 +1,11 @@
-"""Makes a session's next request of the commands that it has sent.
+"""Joins a client's consecutive commands into one request, so that a pipeline waits for the disk only once.
 
-A request takes as many whole steps as its limits allow, whichever shards they are for, so a pipeline waits for the disk
-once. It begins and ends with a step on keys: this node answers the others at once. CLIENT REPLY and CLIENT CACHING
-before a step are set aside, and run when the request is answered (`ClientRequest.asides`).
+A request consists of whole *steps*; a step is one command or one MULTI block. It takes as many as its limits allow,
+whichever shards they are for. It begins and ends with a step on keys, because this node answers other commands at once.
 
-On several shards, a WATCH that arrives right before its block is set aside too. Both take effect at one moment, as in
-one shard's batch, so no key can change between them and no leader has to be asked.
+CLIENT REPLY and CLIENT CACHING concern only the connection. They are *set aside*: taken out of the request, and run
+when it is answered (`ClientRequest.asides`). With several shards, so is a WATCH that arrives right before its block.
+Both then take effect at one moment, so no key can change between them and no leader has to be asked.
 """
 
 from typing import Final
@@ -41,14 +41,14 @@ _WITHOUT_KEYS: Final = KEYLESS | SELECT | BETWEEN | UNWATCH | MULTI | EXEC
 _NOT_IN_BLOCKS: Final = MULTI | WATCH | UNWATCH | SELECT | BETWEEN
 _ASIDES: Final = frozenset(("CLIENT|REPLY", "CLIENT|CACHING"))
 _TAKE: Final = 0
-"""What `Cutter._choose` returns. The command joins the request."""
+"""`Cutter._choose` returns this if the command joins the request."""
 _SET_ASIDE: Final = 1
 _STOP: Final = 2
-"""The request ends before the command's step."""
+"""`Cutter._choose` returns this if the request has to end before the command's step."""
 
 
 class Cutter:
-    """Cuts the input of this node's clients."""
+    """Divides the parsed commands of this node's clients into requests."""
 
     def __init__(self, node: Node, routes: Routes, acl: AccessControl, conditions: Conditions) -> None:
         self.node = node
@@ -58,9 +58,9 @@ class Cutter:
         self.conditions = conditions
 
     def cut(self, session: Session, commands: list[list[bytes]], first: int) -> int:
-        """Gives a session the commands from a position on that nothing refuses. Returns how many.
+        """Makes the session's next request of the commands from `first` on. Returns how many commands it has used.
 
-        0: the first one is for the dispatcher.
+        It returns 0 if the first command needs the checks of `Dispatcher.process`.
         """
         routes, asides = self._scan(session, commands, first)
         count = len(routes)
@@ -76,7 +76,7 @@ class Cutter:
         return used
 
     def _scan(self, session: Session, commands: list[list[bytes]], first: int) -> tuple[list[Route], Asides | None]:
-        """The routes of as many whole steps as may be one request, and the commands that are set aside."""
+        """Returns the routes of as many whole steps as fit into one request, and the commands to set aside."""
         direct, routes = self.routes.direct, list[Route]()
         end = min(len(commands), first + COMMANDS_MAX)
         is_special, is_lone = session.is_special or self.conditions.is_special, end - first == 1
@@ -109,7 +109,8 @@ class Cutter:
     def _choose(
         self, session: Session, before: list[Route], route: Route, argv: list[bytes], is_in_block: bool, is_lone: bool
     ) -> int:
-        """What becomes of a command: the first rule that applies. `is_lone`: no other command has come with it."""
+        """Decides whether a command joins the request, is set aside, or ends it. `is_lone` means that it arrived by
+        itself."""
         kind = route.kind
         if kind == OTHER and not is_in_block and self._is_aside(session, route, argv):
             return _SET_ASIDE
@@ -129,7 +130,8 @@ class Cutter:
         return route.name in _ASIDES and self._is_permitted(session, route, argv)
 
     def _is_at_block(self, session: Session, commands: list[list[bytes]], at: int) -> bool:
-        """Whether a WATCH is set aside. For a READONLY or a tracking client it has other effects, so it has to run."""
+        """Whether a WATCH directly precedes MULTI, and may be set aside. That of a READONLY or tracking client has to
+        run."""
         if self.slots.table.sole_shard or at + 1 == len(commands) or session.reads_here or session.tracking is not None:
             return False
         following = self.routes.direct.get(commands[at + 1][0]) or self.routes.find_valid(commands[at + 1])
@@ -139,7 +141,7 @@ class Cutter:
     def _may_join(
         self, session: Session, route: Route, argv: list[bytes], *, is_first: bool, is_in_block: bool
     ) -> bool:
-        """Whether a command that is not plain may be the next one of a request."""
+        """Whether a command of a special kind, such as EXEC, WATCH or BLPOP, may be the request's next command."""
         kind = route.kind
         if kind == OTHER or (is_in_block and kind & _NOT_IN_BLOCKS):
             return False
@@ -169,7 +171,7 @@ class Cutter:
         return refusal is not None
 
     def _is_permitted(self, session: Session, route: Route, argv: list[bytes]) -> bool:
-        """If the dispatcher has taken CLIENT CACHING, it takes the command that this is about too."""
+        """Whether the user may run a command, and client-side caching does not require the dispatcher to handle it."""
         if session.tracking is not None and (session.tracking.is_caching or route.kind == BLOCKING):
             return False
         return not session.is_restricted() or self.acl.permits(session.user, route.row, argv)
@@ -195,7 +197,7 @@ def _with_aside(asides: Asides | None, at: int, route: Route, argv: list[bytes])
 def _set_aside(
     session: Session, asides: Asides, commands: list[list[bytes]], first: int, count: int
 ) -> tuple[list[list[bytes]], int]:
-    """Gives a request its asides. Returns its other commands, and how many there are of both."""
+    """Stores the commands that were set aside in the request. Returns the other commands, and the number of all."""
     session.request.set_aside(asides, count)
     taken, position = list[list[bytes]](), first
     for at in range(count):
@@ -206,7 +208,7 @@ def _set_aside(
 
 
 def _note_context(session: Session) -> None:
-    """Tells a request what its SELECTs select, and what its first EXEC depends on."""
+    """Records in a request the database of each SELECT, and the watched keys that its first EXEC has to check."""
     for at, route in enumerate(session.request.routes) if session.request.kinds & SELECT else ():
         if route.kind == SELECT:
             session.request.switch_at(at + 1, _database_of(route, session.request.commands[at]), session.protocol)
@@ -217,7 +219,7 @@ def _note_context(session: Session) -> None:
 
 
 def _database_of(route: Route, argv: list[bytes]) -> int:
-    """What a SELECT selects; -1 if it fails."""
+    """Returns the database number that a SELECT names, or -1 if the number is invalid."""
     try:
         return database_number(argv[1], route.databases())
     except ClientError as error:

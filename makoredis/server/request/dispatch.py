@@ -1,6 +1,7 @@
-"""Admits commands: to a request, or to a handler on this node.
+"""Decides what becomes of each command that a client has sent: it is refused, queued for EXEC, routed, or run here.
 
-`process` is an ordered list of refusals, as in Redis's `processCommand`.
+Most commands take a short way: the `cutter` joins those that no check can refuse into one request for the `router`.
+Any other command passes `process`, which makes its checks in the same order as Redis's `processCommand`.
 """
 
 from functools import partial
@@ -40,17 +41,17 @@ from resp.replies import QUEUED
 
 _NOT_QUEUED = frozenset(("EXEC", "DISCARD", "MULTI", "WATCH", "QUIT", "RESET"))
 _LEAVE_SHARDS_ALONE = frozenset(("connection", "transactions", "pubsub"))
-"""The groups of commands that give no consensus group anything to do. Behind any other all groups are looked at."""
+"""Commands of these groups cannot give a consensus group any work. After any other, the node looks at all groups."""
 _SENTINEL_PORT: Final = Port.SENTINEL
 _FALL_BACK_ON_REPLICAS: Final = (b"ioredis", b"iovalkey")
 """The cluster clients of these libraries send all commands to replicas once their only master is lost."""
 _STRAY_SECONDS: Final = 600.0
-"""Such a client is redirected once, for this long after a node was lost. Otherwise it is taken for a plain one."""
+"""For ten minutes after a node was lost, a client of those libraries that writes to a replica gets one MOVED."""
 _BEFORE_AUTH = frozenset(("AUTH", "HELLO", "QUIT", "RESET"))
 
 
 class Dispatcher:
-    """The first stage behind the parser."""
+    """Checks parsed commands, and passes each to the router or to a handler on this node."""
 
     def __init__(
         self,
@@ -92,7 +93,7 @@ class Dispatcher:
         """Whether the node has caught up with the metadata group since its start."""
 
     def take(self, session: Session, commands: list[list[bytes]]) -> None:
-        """Takes a session's commands, up to one that has to wait. The rest goes to its backlog."""
+        """Processes a session's commands until one has to wait. The rest go to the connection's backlog."""
         session.note_command(commands[-1])
         session.request.admit(self._authority.known)
         if not self._has_started:
@@ -133,12 +134,13 @@ class Dispatcher:
         return error is not None
 
     def _is_stepwise(self) -> bool:
-        """Whether every command has to pass `process` by itself."""
+        """Whether commands must be checked one by one: during a long script or a pause, or while their sizes are
+        measured."""
         conditions = self.conditions
         return conditions.is_busy or conditions.is_paused() or conditions.oversize.is_measured()
 
     def process(self, session: Session, argv: list[bytes]) -> None:
-        """Everything that a request can be refused for, in Redis's order, then `call`."""
+        """Checks a command for each possible refusal, in Redis's order. Then queues it, holds it or runs it."""
         session.note_command(argv)
         if session.port is _SENTINEL_PORT:
             self._process_as_sentinel(session, argv)
@@ -208,7 +210,8 @@ class Dispatcher:
         _end_command(session, route)
 
     def _may_be_repeat(self, session: Session, route: Route, argv: list[bytes], refusal: ClientError) -> bool:
-        """Takes over a refused command of a block that the record of its MAKO ONCE may answer."""
+        """Delays the refusal of a queued command if its block may repeat one that MAKO ONCE has stored. Returns whether
+        it did."""
         if session.multi is None or session.multi.has_failed:
             return False
         if session.multi.refusal is not None and refusal.text.startswith(NO_ROOM):
@@ -230,7 +233,7 @@ class Dispatcher:
             self.router.clients.reply(session, encode(self.stats.error_reply(refusal), session.protocol))
 
     def _hang_up(self, session: Session) -> None:
-        """A browser was made to talk to this port: whatever follows comes from somebody else's page."""
+        """Closes a connection that sends HTTP, because a web page may be using a browser to inject commands."""
         console.log(
             "warning",
             f"possible attack: {session.address} sends HTTP, maybe a cross protocol scripting attempt; closed",
@@ -271,7 +274,8 @@ class Dispatcher:
         return allowed == "yes" or (allowed == "local" and is_local(session.connection.sock))
 
     def _would_wait_again(self, session: Session, route: Route, argv: list[bytes]) -> bool:
-        """Returns whether an overdue command needs what the request before it has waited for, or a silent leader."""
+        """Returns whether a command behind a timed-out request would wait for the same outage, or for a silent
+        leader."""
         if self.recovery.holds(session, route) or self.admission.holds(session, route, argv):
             return True
         if not self.conditions.is_paused() and self.pause.holds(session, route, argv):
@@ -290,7 +294,7 @@ class Dispatcher:
         session.answer(QUEUED)
 
     def call(self, session: Session, route: Route, argv: list[bytes]) -> None:
-        """Runs a request and sends its reply, with all that is common to every command."""
+        """Routes an admitted command, or runs it on this node and answers it. Also feeds MONITOR and the statistics."""
         if is_routed(route, self.node):
             self._route(session, route, argv)
             return
@@ -321,7 +325,8 @@ class Dispatcher:
 
 
 def _end_command(session: Session, route: Route | None) -> None:
-    """CLIENT CACHING is about the next command or block, even a refused one, unless that is a CLIENT command."""
+    """Resets the session's per-command state. CLIENT CACHING ends here too, unless this was a CLIENT command or a block
+    is open."""
     session.end_command()
     if session.wait.reason is None:
         session.wait.restart()
@@ -340,4 +345,4 @@ def _protected(route: Route) -> ClientError:
 
 
 _OF_HTTP = frozenset((b"post", b"host:"))
-"""First words of lines in a request of HTTP, as Redis looks for them."""
+"""These words begin lines of an HTTP request. Redis recognises HTTP by the same two."""

@@ -40,9 +40,9 @@ from resp.encode import encode
 from resp.replies import Error
 
 SWEEP_SECONDS: Final = 1.0
-"""While no leadership changes, the requests in flight are looked at only this often."""
+"""While no leader changes, the requests in flight are checked once in this many seconds."""
 PATIENCE_SECONDS: Final = 0.25
-"""For so long a request outlives its connection while no leader takes it: longer than a leadership transfer."""
+"""A closed connection's request waits this long for a leader before it is dropped. A leadership transfer takes less."""
 
 
 class Requests:
@@ -63,7 +63,8 @@ class Requests:
         self.queued: list[Session] = []
         """The sessions whose requests leave at the end of this turn."""
         self.ended: list[Session] = []
-        """Those whose requests have got their result outside a leader and the scheduler. The router takes them."""
+        """The sessions whose requests were answered on this node, as by a timeout or a snapshot read. The router
+        finishes them."""
         self.forwarded_count = 0
         self.fences = Fences(leader.handlers.scripting)
         self.stalls = StallLog(node.shards)
@@ -73,7 +74,7 @@ class Requests:
         self._stalled: list[Session] = []
         """The next tick retries the requests of these sessions."""
         self._leaderless: set[int] = set()
-        """Requests wait for a leader of these shards. No tick looks at them before there is one."""
+        """The shards without a leader for which requests wait. Those requests are not checked until there is one."""
         self._leaderships: dict[int, tuple[int, int]] = {}
         """By shard, the reachable leader and its term at the last tick that had a request to look at."""
         self._shard_set_version = -1
@@ -88,7 +89,8 @@ class Requests:
         return [session for session in self.waits.requesting() if session.request.state is not State.IDLE]
 
     def is_asking(self) -> bool:
-        """Whether a client waits for an answer, other than for keys."""
+        """Whether any client waits for a leader's answer. A client that is blocked on keys, as by BLPOP, does not
+        count."""
         for session in self.waits.running:
             if session.request.state is not State.IDLE and session.request.state is not State.PARKED:
                 return True
@@ -107,30 +109,31 @@ class Requests:
     # -- beginning
 
     def begin(self, session: Session) -> None:
-        """Numbers a session's request, and has the session wait for it."""
+        """Gives a session's request a new sequence number, and makes the session wait for its result."""
         session.request.begin()
         self.waits.hold(session, self.shards.turn_began)
 
     def queue(self, session: Session, shard: int) -> None:
-        """Has a request leave with this turn's batch for a shard."""
+        """Adds a request to the batch that goes to a shard's leader at the end of this turn."""
         request = session.request
         if request.state is not State.QUEUED:
             self.queued.append(session)
         request.queue(shard)
 
     def retry(self, session: Session) -> None:
-        """Queues the next attempt of a request. A parked one has a deadline again."""
+        """Queues the next attempt of a request. If it was blocked on keys at its leader, its timeout starts again."""
         self.waits.start_deadline(session)
         self.queue(session, session.request.shard)
 
     def stall(self, session: Session) -> None:
-        """Has the next tick, or a change of leaders, retry a request that no leader has."""
+        """Sets aside a request that no leader has, until the next tick or a change of leaders retries it."""
         session.request.stall()
         self.waits.start_deadline(session)
         self._stalled.append(session)
 
     def turned_away(self, session: Session) -> None:
-        """Retries a request that its leader has not taken: at once if it has a newer authority version by now."""
+        """Retries a request that its leader has refused: at once if this node has newer users and definitions by now,
+        else later."""
         self.stall(session)
         self._retry_if_renewed(session)
 
@@ -154,13 +157,14 @@ class Requests:
         *,
         follows_commit: bool = False,
     ) -> None:
-        """Has one shard, or the metadata group, run an operation. For the other arguments see `Errand`."""
+        """Sends an internal operation to one shard's leader, or to the metadata group's. `Errand` describes the other
+        arguments."""
         self.begin(session)
         session.request.set_errand(part, Errand(then, again, follows_commit=follows_commit))
         self.queue(session, shard)
 
     def end(self, session: Session) -> None:
-        """A session's request has its result, and is finished before the turn ends."""
+        """Marks a request as answered, so that the router finishes it before the turn ends."""
         if session.closed_reason is None and session.request.state is not State.ENDED:
             session.request.end()
             self.ended.append(session)
@@ -179,7 +183,7 @@ class Requests:
             queued = others
 
     def _send(self, shard: ShardId, members: list[Session]) -> None:
-        """Makes the next attempt of requests, if their leader can be reached."""
+        """Sends the requests of these sessions to a shard's leader, or stalls them if it cannot be reached."""
         shards, requests, after_ts = self.shards, list[Request](), 0
         leader, term = shards.leaders.reachable(shard)
         for session in members:
@@ -216,7 +220,8 @@ class Requests:
             self._forward(NodeId(leader), shard, term, portion, after_ts, 0)
 
     def _withhold(self, session: Session, leader: int, term: int) -> list[Request]:
-        """Handles a request that may not run now. Returns what its leader is sent in its place, if anything.
+        """Handles a request whose rights are in doubt, or that a pause holds. Returns what its leader is sent in its
+        place.
 
         An inquiry brings the result of an earlier attempt. Without one, the router refuses or holds the commands.
         """
@@ -251,7 +256,7 @@ class Requests:
         self.forwarded_count += 1
 
     def find(self, incarnation: int, id: int, sequence: int, attempt: int) -> Session | None:
-        """The session that waits for the result of this attempt."""
+        """Returns the session that still waits for the result of this attempt of a request, if any."""
         session = self.clients.by_id.get(id)
         if session is None or incarnation != self.shards.incarnation:
             return None
@@ -276,7 +281,8 @@ class Requests:
             self.time_out(session, _may_have_effect(session))
 
     def fail(self, session: Session, error: Error) -> None:
-        """Ends a request with an error. The commands behind it do not wait for a missing leader again."""
+        """Ends a request with an error. The client's following commands then fail at once if they need the same missing
+        leader."""
         request = session.request
         if request.state is not State.SCHEDULED and request.attempt > 0 and _may_have_effect(session):
             self.fences.add(session)
@@ -299,7 +305,8 @@ class Requests:
         self.end(session)
 
     def drop_if_abandoned(self, session: Session) -> bool:
-        """Ends the request of a client that has shut down its side, with all behind it, if it has waited too long."""
+        """Drops the request and the backlog of a client that has closed its side, if the request has waited too long.
+        Returns whether it did."""
         if session.connection.peer is SENDING or session.wait.reason is not Wait.REPLY:
             return False
         if self.node.now() - session.wait.began <= PATIENCE_SECONDS:
@@ -344,7 +351,7 @@ class Requests:
             self.retry(session)
 
     def tick(self) -> list[Session]:
-        """Retries what was turned away.
+        """Retries the requests that were refused, or whose leader has changed.
 
         Returns: the sessions whose shard was removed before their request can have had an effect there.
         """
@@ -370,7 +377,8 @@ class Requests:
         return strays
 
     def _due_sessions(self) -> list[Session]:
-        """Returns all requests if a leader has changed. Otherwise the waiting ones cost nothing between two sweeps."""
+        """Returns the sessions to check in this tick: all if a leader has changed or a sweep is due, else those that
+        are stalled."""
         now, shards, waits = self.node.now(), self.shards, self.waits
         stalled, self._stalled = self._stalled, []
         if len(waits.running) == 0 and waits.count(Wait.KEYS) == 0:
@@ -389,7 +397,8 @@ class Requests:
         return sessions
 
     def peer_connected(self, node: int) -> None:
-        """What was said to a node, or by it, may be lost."""
+        """Retries the requests that were sent to a node which has reconnected, because messages to or from it may be
+        lost."""
         self.fences.peer_connected(node)
         for session in self.in_flight():
             if session.request.state in (State.SENT, State.PARKED) and session.request.leader == node:
@@ -397,7 +406,8 @@ class Requests:
 
 
 def _first_closing_step(request: Request) -> int | None:
-    """Returns the position of the first step that must not get the error of an outage."""
+    """Returns the position of the first blocking or subscribing step. In an outage, such a step gets a close and no
+    error."""
     at = 0
     while at < len(request.routes):
         if ends_by_close(request.routes[at].row, request.commands[at]):
@@ -427,7 +437,7 @@ def _may_have_effect(session: Session) -> bool:
 
 
 def _portions(requests: list[Request]) -> list[list[Request]]:
-    """Divides requests into messages. A long message may be overtaken, which must delay nobody else."""
+    """Divides requests into messages of limited size, so that a long request does not delay the short ones."""
     if len(requests) <= 1:
         return [requests] if requests else []
     portions: list[list[Request]] = [[]]

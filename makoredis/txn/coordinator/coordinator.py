@@ -1,4 +1,4 @@
-"""A session's node drives a transaction over several shards: order first, then execute (docs/protocol.md).
+"""The client's node coordinates a cross-shard transaction: order first, then execute (docs/protocol.md).
 
 All participants are asked at once. Each proposes a timestamp, and the largest is the transaction's. With it,
 
@@ -58,11 +58,12 @@ from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.txn.watermark.vectors import Vector, WireVector, from_wire, join, join_into, to_wire
 
 AUTHORS_MAX: Final = 10_000
-"""Of so many transactions that wrote it is known whose they were, the last ones."""
+"""The coordinator remembers the client's session for this many of the latest writing transactions."""
 
 
 class Coordinator:
-    """All transactions that one node coordinates. `take_output` has what to send to shards' leaders, and answers."""
+    """Drives the cross-shard transactions of one node. It does no I/O: `take_output` returns its messages and
+    verdicts."""
 
     def __init__(
         self, node: int, incarnation: int, knowledge: Knowledge, give_up_after_us: int = GIVE_UP_AFTER_US
@@ -75,28 +76,28 @@ class Coordinator:
         self.ways = Ways()
         self.now_us = 0
         self.are_shards_near = False
-        """Kept by the driver: whether watermarks come from the leaders sooner than from this node's replicas."""
+        """Whether watermarks arrive sooner from the leaders than through this node's replicas. The node sets this."""
         self.begun = 0
-        """Transactions."""
+        """The number of transactions that have begun."""
         self.attempts = 0
-        """All of them took so many."""
+        """The number of attempts that all transactions have taken."""
         self.conflicts = 0
-        """Attempts that could not have their locks at once."""
+        """The number of attempts that could not get their locks at once."""
         self.authors: OrderedDict[TransactionId, tuple[int, int]] = OrderedDict()
-        """Session and timestamp of the last transactions that wrote. Not the tickets: they may hold whole batches."""
+        """The session and timestamp of the latest writes. Tickets are not kept, because they may hold whole batches."""
         self.combined: TransactionId = (0, 0)
         """The attempt whose `combine` was called last."""
         self.wanted: WireVector = []
-        """Dependencies that are waited for before any commit names them. The driver takes them."""
+        """The dependencies that readers wait for before any commit names them. The node asks for these watermarks."""
         self._combining: Attempt | None = None
-        """The one whose `combine` is running."""
+        """The attempt whose `combine` is running now, if any."""
         self._by_id: dict[TransactionId, Attempt] = {}
         self._epochs: dict[int, int] = {}
         """The latest epoch by shard that a refusal has named."""
         self._free_sessions: list[int] = []
         self._session_count = 0
         self._settled = -1
-        """The version of what was known when `settle` was called last."""
+        """`Knowledge.version` at the last call of `settle`."""
         self._messages: list[tuple[int, FromCoordinator]] = []
         self._finished: list[Finished] = []
 
@@ -129,7 +130,7 @@ class Coordinator:
         set_version: int | None = None,
         authority: int | None = None,
     ) -> None:
-        """Starts a transaction. `Finished` with this ticket follows, in bounded time.
+        """Starts a transaction with one part per shard. A `Finished` with this ticket follows in bounded time.
 
         Args:
             is_independent: see `Prepare`. Its parts have `names`.
@@ -164,7 +165,7 @@ class Coordinator:
     def borrow(
         self, ticket: Hashable, parts: Mapping[int, Part], home: tuple[int, int], conclude: Conclude, *, is_shared: bool
     ) -> None:
-        """Starts a loan of at least one lender. It is tentative, and `Finished` follows as after `begin`.
+        """Starts a loan: other shards lock keys and send them to a home on this node. `Finished` follows.
 
         Args:
             home: the shard that decides, and its epoch.
@@ -178,14 +179,14 @@ class Coordinator:
         self._start(self.ways.next(plan), list(parts) if len(parts) == 1 else [])
 
     def _take_session(self) -> int:
-        """A shard keeps only the last results of a session, so few are in use at a time."""
+        """Returns a free number under which shards log a transaction's results. They keep the last of each number."""
         if len(self._free_sessions) > 0:
             return self._free_sessions.pop()
         self._session_count += 1
         return self._session_count
 
     def step(self, message: CoordinatorMessage) -> None:
-        """A participant answers. Answers to past attempts are ignored."""
+        """Handles a participant's response. Responses to earlier attempts are ignored."""
         shard = message.shard
         is_serving = type(message) is not Refused or message.reason != Refusal.NOT_SERVING
         self.liveness.hear(shard, self.now_us, is_serving=is_serving)
@@ -198,14 +199,14 @@ class Coordinator:
             self._messages.append((shard, Abort(message.id, 0)))
 
     def tick(self, now_us: int, pause_us: int = 0) -> None:
-        """Time has passed: resends, retries, gives up. For `pause_us` of it, this node has not listened."""
+        """Repeats messages, retries attempts and ends overdue ones. For `pause_us`, this node has not listened."""
         self.now_us = now_us
         self.liveness.forgive_pause(self._by_id.values(), now_us, pause_us)
         for attempt in list(self._by_id.values()):
             self._on_time(attempt)
 
     def settle(self) -> None:
-        """The node's knowledge has grown."""
+        """Finishes the transactions that new watermarks have made final, and retries those that have become void."""
         if self.knowledge.version == self._settled:
             return
         self._settled = self.knowledge.version
@@ -213,7 +214,7 @@ class Coordinator:
             self._settle(attempt)
 
     def suspect(self, silent: frozenset[int]) -> None:
-        """Names all shards whose leader is unknown, or not heard. To be wrong about that costs a round trip."""
+        """Aborts the attempts that wait for shards whose leader is silent. A false alarm costs a round trip."""
         lost = self.liveness.suspect(silent)
         for attempt in list(self._by_id.values()) if lost else []:
             # A group that waits for locks may be behind those of the lost node.
@@ -224,25 +225,25 @@ class Coordinator:
                 self._retry_or_decline(attempt)
 
     def wait_for(self, shards: Collection[int]) -> None:
-        """Something long is under way from the leaders of these, perhaps a vote: a retry would send it again."""
+        """Extends the attempts that wait for these shards, whose leaders are sending a long message."""
         self.liveness.expect(shards, self.now_us)
         for attempt in self._by_id.values():
             if attempt.phase is not Phase.PAUSING and any(shard in shards for shard in attempt.missing()):
                 attempt.phase_ends_us = max(attempt.phase_ends_us, self.now_us + self.timeouts.prepare_timeout_us)
 
     def hold_repeats(self, shards: Collection[int]) -> None:
-        """The leaders of these shards show progress, so large messages for them are not repeated yet."""
+        """Delays the repetition of large messages to these shards, because their leaders show progress."""
         for attempt in self._by_id.values():
             if attempt.plan.is_large and any(shard in attempt.plan.parts for shard in shards):
                 attempt.quiet_ticks = QUIET_TICKS
 
     def expect_recovery(self) -> None:
-        """Shards may lose committed entries. Then their `Aborted` no longer proves that the others have no effects."""
+        """Notes that a recovery may lose committed entries, so `Aborted` no longer proves that no shard has effects."""
         for attempt in self._by_id.values():
             attempt.may_be_partial = attempt.may_have_written()
 
     def forget_authors(self, ts: int) -> None:
-        """Nobody asks any more about the transactions up to a timestamp."""
+        """Forgets the sessions of the transactions up to a timestamp."""
         while self.authors and next(iter(self.authors.values()))[1] <= ts:
             self.authors.popitem(last=False)
 
@@ -264,7 +265,7 @@ class Coordinator:
         return bool(self._messages or self._finished or self.wanted)
 
     def take_output(self) -> tuple[list[tuple[int, FromCoordinator]], list[Finished]]:
-        """Messages by shard, for its leader; and answers. The driver has to empty `wanted` before."""
+        """Returns and clears the messages for the shards' leaders, and the verdicts. Read `wanted` before."""
         messages, self._messages = self._messages, []
         finished, self._finished = self._finished, []
         if self.wanted:
@@ -274,16 +275,16 @@ class Coordinator:
     # -- for a `combine` that is running
 
     def combined_ts(self) -> int:
-        """The timestamp of its transaction."""
+        """Returns the timestamp of the transaction whose `combine` is running."""
         return self._commit_ts(self._by_id[self.combined])
 
     def notify(self, notices: list[tuple[int, bytes, bytes, int]], shown_us: int = 0) -> None:
-        """Takes what goes with the effects that it returns (`Commit`)."""
+        """Stores the notifications that the running `combine` has produced, to send them with the `Commit`."""
         attempt = self._by_id[self.combined]
         attempt.notices, attempt.shown_us = notices, shown_us
 
     def prolong(self, now_us: int) -> list[tuple[int, FromCoordinator]]:
-        """Notes that time passes within it. Returns, by shard, what has to be sent at once to keep the locks."""
+        """Advances the time during a long `combine`. Returns the messages that must leave now to keep the locks."""
         attempt = self._combining
         if attempt is None or now_us <= self.now_us:
             return []
@@ -310,23 +311,23 @@ class Coordinator:
         return max(self.knowledge.epoch_of(shard), self._epochs.get(shard, 0))
 
     def _retry(self, attempt: Attempt) -> None:
-        """Starts the next attempt. This one has no effect, or its abort is on the way."""
+        """Replaces an attempt by a new one. The old one has no effect, or its abort is on the way."""
         del self._by_id[attempt.id]
         self._start(self.ways.next(attempt.plan), list(attempt.withheld))
 
     def _retry_or_decline(self, attempt: Attempt) -> None:
-        """The same after a failure, which ends a tentative transaction."""
+        """Retries a failed attempt, or declines its transaction if that is tentative and so has only one attempt."""
         if attempt.plan.is_tentative:
             self._finish(attempt, Verdict.DECLINED)
         else:
             self._retry(attempt)
 
     def _pause(self, attempt: Attempt) -> None:
-        """The same a little later."""
+        """Retries an attempt after a short pause."""
         attempt.enter(Phase.PAUSING, self.now_us, RETRY_AFTER_US)
 
     def _abort(self, attempt: Attempt) -> None:
-        """Only of an attempt that was not committed anywhere, only reads, or is void."""
+        """Tells all participants to abort. The attempt must be read-only, void, or committed nowhere."""
         assert attempt.phase is not Phase.COMMITTING or attempt.plan.is_read_only, "a commit is never aborted"
         for shard in attempt.plan.parts:
             self._messages.append((shard, Abort(attempt.id, attempt.started_ts)))
@@ -354,7 +355,7 @@ class Coordinator:
         self.timeouts.note_sent(attempt, self.now_us)
 
     def _renewals(self, attempt: Attempt, shards: Iterable[int], *, is_held: bool) -> list[tuple[int, FromCoordinator]]:
-        """Returns what tells shards that this node still wants an attempt. Without `is_held`, a repeat is due."""
+        """Returns the messages that keep an attempt alive at these shards. With `is_held`, no prepare is repeated."""
         if not is_held:
             self._note_sent(attempt)
         if attempt.plan.is_large:
@@ -414,7 +415,7 @@ class Coordinator:
     # -- handlers (`TABLE`)
 
     def _ignore(self, attempt: Attempt, message: CoordinatorMessage) -> None:
-        """A duplicate, or a response that a later event has overtaken."""
+        """Ignores a duplicate response, or one that a later event has overtaken."""
 
     def _on_proposed(self, attempt: Attempt, proposal: Proposed) -> None:
         shard = proposal.shard
@@ -467,7 +468,7 @@ class Coordinator:
             self._pause(attempt)
 
     def _on_conflict(self, attempt: Attempt, shard: int) -> None:
-        """The next attempt waits. A loan does so at this lender alone, and then tries the others."""
+        """Retries after a lock conflict, with an attempt that waits. A loan waits only at this lender."""
         self.conflicts += 1
         attempt.plan.conflict_count += 1
         if attempt.may_wait_at(shard) or (attempt.way is Way.LEND and attempt.plan.conflict_count > LOAN_CONFLICTS_MAX):
@@ -502,14 +503,14 @@ class Coordinator:
     # -- the order
 
     def _note_response(self, attempt: Attempt, shard: int) -> None:
-        """The first response of a shard to an attempt that is preparing."""
+        """Notes how long a shard took to answer a prepare. If it was asked first and alone, asks the others now."""
         if not attempt.plan.conflict_count and shard not in attempt.withheld and attempt.way is not Way.LEND:
             self.liveness.note_response(shard, self.now_us - attempt.started_ts)
         if shard in attempt.asked_first and len(attempt.missing()) > 0:
             self._send_prepares(attempt)
 
     def _queue_everywhere(self, attempt: Attempt) -> None:
-        """A shard could not take the short way, so what the others have answered does not count."""
+        """Makes all shards queue the transaction, because one could not answer at once. Earlier votes are dropped."""
         if attempt.way is Way.READ:
             rare_branch("order: a read finds a newer key")
         else:
@@ -518,7 +519,7 @@ class Coordinator:
         self._send_prepares(attempt)
 
     def _order(self, attempt: Attempt) -> None:
-        """All shards have proposed."""
+        """Fixes the timestamp at the largest proposal, and tells the shards to run their parts or to lock and vote."""
         plan, proposals = attempt.plan, attempt.proposals.values()
         assert all((each.shard, each.epoch) in attempt.epochs for each in proposals), "other epochs refuse a prepare"
         must_lock, is_contended = not plan.is_independent, False
@@ -585,7 +586,7 @@ class Coordinator:
         return is_current and shard not in self.liveness.silent and shard not in self.liveness.late
 
     def _commit(self, attempt: Attempt) -> None:
-        """All shards have voted."""
+        """Commits an attempt for which all shards have voted, unless a vote is void or `combine` declines."""
         plan, votes = attempt.plan, attempt.votes
         assert len(votes) == len(plan.parts) and attempt.is_undecided(), "a decision needs all votes, and is made once"
         assert all((vote.shard, vote.epoch) in attempt.epochs for vote in votes.values()), "other epochs do not vote"
@@ -621,7 +622,7 @@ class Coordinator:
             self._send_commits(attempt)
 
     def _conclude(self, attempt: Attempt, conclude: Conclude) -> None:
-        """The home's record is the decision, and the lenders are told of it."""
+        """Lets the home run a loan's requests and log its decision, and then sends the commit to the lenders."""
         self._combining = attempt
         decision = conclude(attempt.id, attempt.started_ts, attempt.votes)
         self._combining = None
@@ -645,11 +646,11 @@ class Coordinator:
         return combined
 
     def _commit_ts(self, attempt: Attempt) -> int:
-        """The largest proposal of the votes. Those that were given at a place all have the agreed timestamp."""
+        """Returns the largest timestamp that a vote has proposed. After an agreed order, all votes have the same."""
         return max([vote.proposal_ts for vote in attempt.votes.values()])
 
     def _has_to_await(self, attempt: Attempt) -> bool:
-        """Whether a reader keeps its locks until what it saw is final. It has no record, so later writers of its other
+        """Whether a reader keeps its locks until what it saw is final. It logs no record, so later writers of its other
         keys would not wait for that (`PendingList.readers`)."""
         if not attempt.plan.is_read_only:
             return False
@@ -675,7 +676,7 @@ class Coordinator:
         attempt.awaited, attempt.effects = list(attempt.dependencies), []
 
     def _announce_long_commit(self, attempt: Attempt) -> None:
-        """All shards get all effects, which may make the commit large."""
+        """Marks an attempt as large if its commit, which carries the effects of all shards, is long."""
         plan = attempt.plan
         if not plan.is_large and len(wire_encode(attempt.effects)) >= LARGE_BYTES:
             plan.is_large = True
@@ -711,7 +712,7 @@ class Coordinator:
             self._finish(attempt, Verdict.DONE if len(attempt.results) == len(plan.parts) else Verdict.UNKNOWN)
 
     def _is_satisfied(self, attempt: Attempt) -> bool:
-        """For one that is not broken. A vector may name a shard that was removed before it got to the timestamp."""
+        """Whether an attempt that is not void is durable. `W` counts too, as a shard in its vector may be removed."""
         is_passed = attempt.phase is Phase.RUNNING and attempt.ts <= self.knowledge.global_ts
         return is_passed or self.knowledge.strike_satisfied(attempt.awaited)
 
@@ -732,7 +733,7 @@ class Coordinator:
             self._resend(attempt)
 
     def _on_held_up(self, attempt: Attempt) -> None:
-        """Some clients of a group may need neither the late shard nor the locked keys."""
+        """Aborts an attempt that a late shard or a lock holds up. A group is declined, as some may need neither."""
         if attempt.plan.is_mixed or (attempt.plan.is_tentative and attempt.withheld):
             finished = self._decline(attempt)
             finished.is_late = True
@@ -742,7 +743,7 @@ class Coordinator:
             self._retry(attempt)
 
     def _resend(self, attempt: Attempt) -> None:
-        """Repeats what has no response. The shards that have answered hear that this node is alive."""
+        """Repeats the messages that have no response yet, and keeps the attempt alive at the other shards."""
         phase = attempt.phase
         if phase is not Phase.PAUSING and self.timeouts.holds_repeat(attempt, self.now_us):
             self._messages += self._renewals(attempt, attempt.plan.parts, is_held=True)
@@ -791,4 +792,4 @@ def _table() -> dict[Phase, dict[type, Handler]]:
 
 
 TABLE: Final = _table()
-"""What an attempt in each phase does with each response."""
+"""The handler for each phase of an attempt and each type of response."""

@@ -1,13 +1,15 @@
-"""Transactions of one shard that the driver runs itself, on the leader's keyspace, for clients of its own node.
+"""Runs a single-shard transaction *in place*: at once, on the leader's keys, without taking locks.
 
-1. `is_free`, for all keys; if not, it has to be submitted, or to `wait_for_place`.
-2. The driver runs it, with `access`, and nothing of it waits for anything.
-3. What has changed something is handed over (`commit`); what has only read asks `gate_of`. The reply leaves when the
-   gate opens, at once if there is none. If the gate is void, the transaction has to be submitted, under the same name:
-   perhaps it was chosen after all.
+No lock is needed because nothing else runs between the transaction's start and its end. The caller takes these steps:
 
-Reads need the leader's lease, which is the driver's to look at. With synchronous execution `commit` locks the keys
-until the entry is chosen, so whoever wants them meanwhile has to be submitted, and waits.
+1. It asks `is_free` for all keys. If they are not free, it submits the transaction to the participant, which queues it
+   for its locks, or it calls `wait_for_place`.
+2. It runs the commands with `access`.
+3. It calls `commit` for a write, or `gate_of` for a read. The reply leaves when that gate opens, or at once if there is
+   none. If the gate becomes void, the request is retried under the same id, because it may have been committed anyway.
+
+Reads need the leader's lease, which the caller checks. With synchronous execution, `commit` locks the keys until the
+entry is committed, so other transactions on them have to queue.
 """
 
 from collections.abc import Sequence
@@ -25,7 +27,7 @@ from makoredis.txn.shard.state import ShardState
 
 
 class InPlace:
-    """The side of a participant that runs what does not wait."""
+    """The part of a shard's leader that serves transactions which need not wait for locks."""
 
     __slots__ = ("access", "entry_gate", "participant")
 
@@ -33,17 +35,19 @@ class InPlace:
         self.participant = participant
         self.access = Access(participant.space, rng)
         self.entry_gate: Gate | None = None
-        """Of the next entry's transactions that depend on their place in the log alone: they are final together."""
+        """The gate that the next log entry's transactions share if they depend on no other shard: they become final
+        together."""
 
     def is_free(self, names: list[Name], *, is_exclusive: bool) -> bool:
-        """Whether a transaction that touches these may run now: they are here, not `locked`, and not stuck."""
+        """Whether a transaction on these keys may run now: they are in this shard, not `locked`, and wait for no shard
+        that is down."""
         order = self.participant.order
         if len(order.places) > 0 and (order.covers(names) if order.due is None else len(order.taken(names)) > 0):
             return False
         return self.may_queue(names, is_exclusive=is_exclusive)
 
     def may_queue(self, names: list[Name], *, is_exclusive: bool) -> bool:
-        """Whether at most places of the shard's order are in its way."""
+        """Whether these keys are free, apart from transactions that are queued for them in the shard's order."""
         participant = self.participant
         pending = participant.pending
         if pending.stuck and pending.is_stuck(pending.seen_on(names, is_write=is_exclusive)):
@@ -57,8 +61,8 @@ class InPlace:
         return participant.locks.is_empty() or not self._held(names, is_exclusive)
 
     def wait_for_place(self, names: list[Name], after_ts: int, waiter: Waiter) -> None:
-        """Has a waiter released when a new place is due, to run a write and then reads on these keys. If it never
-        is, the waiter's gate is among the void ones."""
+        """Queues a place for these keys in the shard's order, and releases the waiter when it is due. If it never is,
+        the waiter's gate becomes void."""
         participant, gate = self.participant, Gate()
         gate.waiters.append(waiter)
         place = Place(names, [], partial(self._on_due, gate), gate)
@@ -75,7 +79,8 @@ class InPlace:
         order.remove(place)
 
     def is_clear(self) -> bool:
-        """Whether `is_plain` holds for any keys."""
+        """Whether all keys are free and wait for no other shard, so that `is_plain` need not be asked for each
+        request."""
         participant = self.participant
         table, pending = participant.space.slot_table, participant.pending
         has_all = table is None or table.sole_shard == participant.shard
@@ -97,11 +102,12 @@ class InPlace:
         return table.find(incarnation, session, sequence) is not None or table.is_past(incarnation, session, sequence)
 
     def locked(self, names: Sequence[Name], *, is_exclusive: bool) -> list[Name]:
-        """Those of them that somebody holds, or that are taken in the shard's order."""
+        """Returns those of these keys that are locked, or that a transaction in the shard's order has reserved."""
         return self._held(names, is_exclusive) + self.participant.order.taken(names)
 
     def _held(self, names: Sequence[Name], is_exclusive: bool) -> list[Name]:
-        """With synchronous execution also those that somebody waits for."""
+        """Returns those of these keys that are locked; with synchronous execution, also those whose locks are being
+        waited for."""
         locks, is_brief = self.participant.locks, not self.participant.is_synchronous
         return locks.blocked_keys(names, is_exclusive=is_exclusive, is_brief=is_brief) if locks else []
 
@@ -112,12 +118,13 @@ class InPlace:
         others: JointAnswers | None = None,
         count: int = 0,
     ) -> Gate:
-        """Takes what a transaction did that touches these. Its reply waits at the gate.
+        """Adds the transaction that has just run on these keys to the next log entry. Returns the gate at which its
+        reply waits.
 
         Args:
-            others: requests of several clients, in place of one. They are chosen or lost together, so it is no matter
-                who wrote what.
-            count: how many requests it was, if the record does not say it.
+            others: the replies of several clients, in place of `request`. They are committed or lost together, so the
+                record need not say which client wrote what.
+            count: the number of requests in the transaction, if the record does not show it.
         """
         participant = self.participant
         pending = participant.pending
@@ -139,13 +146,13 @@ class InPlace:
         item.lock_owner = item
 
     def awaited_shards(self, names: Sequence[Name], *, is_write: bool = True) -> dict[Name, frozenset[int]]:
-        """Of the keys that show unfinished work of other shards, of which. Only those that wait for the same shards are
-        run for several clients together, so that no client waits on another's account for a shard that is down."""
+        """Maps each of these keys whose pending work depends on other shards to those shards. Requests share a
+        transaction only if they wait for the same shards, so that a shard which is down delays only its own users."""
         pending = self.participant.pending
         return pending.awaited_shards(names, is_write=is_write) if pending.has_bound else {}
 
     def admit(self, incarnation: int, session: int, sequence: int, attempt: int = 1) -> bool:
-        """Takes note of an attempt of a request. False: it is a late copy, and must not run."""
+        """Records an attempt of a request. Returns False for a late duplicate, which must not run."""
         participant = self.participant
         if not participant.asked.knows(incarnation, session) and (incarnation, session) in participant.requests.gone:
             return False
@@ -157,12 +164,12 @@ class InPlace:
         self.participant.execute(self.access, self.participant.pending.items[-1:], request)
 
     def must_log(self, names: list[Name]) -> bool:
-        """Whether a request that has only read these has to `commit` all the same (`Participant.must_log`)."""
+        """Whether a request that has only read these keys still needs a log record (`Participant.must_log`)."""
         pending = self.participant.pending
         return pending.has_bound and len(names) > 1 and self.participant.must_log(names, pending.seen_on(names))
 
     def gate_of(self, names: list[Name]) -> Gate | None:
-        """The gate of a reply that has looked at these; None if nothing it saw is pending."""
+        """Returns the gate for the reply of a read of these keys; None if they have no pending write."""
         self.participant.note_used(names, [])
         seen = self.participant.pending.seen_on(names)
         if not seen:
@@ -171,5 +178,5 @@ class InPlace:
         return JointGate(gates) if len(gates) > 1 else gates[0]
 
     def ts_of(self, names: Sequence[Name]) -> int:
-        """The timestamp of that reply, for WATCH: whatever is written to them later, is later than this."""
+        """Returns the timestamp of a read of these keys, for WATCH: any later write of them gets a higher one."""
         return self.participant.ts_behind(self.participant.pending.seen_on(names))

@@ -24,10 +24,12 @@ from makoredis.txn.messages import KeyLock
 from makoredis.txn.shard.locks import LockTable, Name
 
 STRIDE_MAX: Final = 256
-"""A proposal moves the clock on by up to a stride of microseconds. With more, it would run ahead of real time."""
+"""The largest stride, in microseconds. A proposal moves the clock on by up to one stride, so a larger one would outrun
+real time."""
 AVERAGED_PLACES: Final = 16
 PASSES_MAX = 16
-"""Work without a place lets this many later cross-shard transactions take its keys. Then it has to join the order."""
+"""A loan or a guest, which has no place, lets this many later cross-shard transactions take its keys. Then it has to
+join the order."""
 LOCAL_PLACES_PER_PASS: Final = 16
 """This many places of one shard's own requests count as one pass. They queue only behind other places and end with
 them, but a hot key gets one in every turn."""
@@ -35,12 +37,13 @@ NO_ORIGINS: Final[list[tuple[int, int]]] = []
 
 
 def stride_for(last_shard: int) -> int:
-    """A power of two, so that it seldom changes when shards are added."""
+    """Returns the modulus by which the shards' proposals are kept distinct. It is a power of two, so that a new shard
+    seldom changes it."""
     return min(STRIDE_MAX, 1 << last_shard.bit_length())
 
 
 class Place:
-    """A transaction that has not run, or still has its locks."""
+    """A transaction's position in the shard's queue, from its proposal until it has run and released its locks."""
 
     def __init__(
         self, names: list[Name], locks: list[KeyLock], when_due: Callable[[], None], owner: Hashable = None
@@ -55,21 +58,23 @@ class Place:
         self.when_due = when_due
         self.owner = owner
         self.ts = 0
-        """Its timestamp is no lower."""
+        """The timestamp that this shard has proposed, and once the place is fixed, the agreed one, which is no
+        lower."""
         self.number = 0
         """Places are numbered in order of arrival."""
         self.added_us = 0
         self.is_fixed = False
         self.spans_shards = False
         self.keeps_locks = False
-        """Whether it lasts beyond its run."""
+        """Whether the transaction keeps its keys locked after it has run, until the coordinator decides."""
         self.has_locks = False
         self.may_log = True
-        """Whether a record with its timestamp may follow. Then the watermark stays below."""
+        """Whether the transaction may still log a record. The shard's watermark then has to stay below `ts`."""
         self.is_tied = False
-        """Whether the place before it had the same timestamp and a common key. Then it must not run."""
+        """Whether the previous place had the same timestamp and a common key. Shards could order the two differently,
+        so this one must not run."""
         self.origins = NO_ORIGINS
-        """The shards and epochs on which it will depend, as far as known."""
+        """The shards and epochs on which the transaction will depend, as far as they are known."""
         self._locks = locks
         self._keys: set[Name] | None = None
 
@@ -89,23 +94,23 @@ class Place:
         return keys
 
     def covers(self, names: Sequence[Name]) -> bool:
-        """Whether it touches one of these keys."""
+        """Whether the place's transaction touches one of these keys."""
         return not self.keys().isdisjoint(names) or _any_in(self.areas, names)
 
     def overlaps(self, other: "Place") -> bool:
-        """Whether both may touch one key."""
+        """Whether the transactions of two places may touch a common key."""
         has_areas = len(self.areas) > 0 and len(other.areas) > 0
         return has_areas or self.covers(other.names) or _any_in(other.areas, self.names)
 
 
 class Order:
-    """The places of one leadership."""
+    """The queue of transactions that wait to run at one shard's leader, ordered by timestamp."""
 
     def __init__(self, shard: int, clock: HybridClock) -> None:
         self.shard = shard
         self.clock = clock
         self.stride = STRIDE_MAX
-        """Kept by the driver (`stride_for`)."""
+        """This shard's proposals equal its number modulo this value. The node sets it from `stride_for`."""
         self.places: dict[Place, None] = {}
         self.arrival_count = 0
         self.unfixed_count = 0
@@ -114,18 +119,20 @@ class Order:
         self.due: Place | None = None
         """The place that is due, during `when_due`."""
         self._heap: list[tuple[int, int, Place]] = []
-        """Those that were not due yet. An item is outdated if its place has another timestamp, or is gone."""
+        """The places that have not been due yet, by timestamp. An item is outdated if its place has moved or is
+        gone."""
         self._pushes = 0
         self._locks = LockTable()
         self._granted: deque[Place] = deque()
         self._last: list[Place] = []
-        """Those that left the heap last, with one timestamp."""
+        """The places that left the heap last, which all have one timestamp. They serve to detect ties."""
         self._by_name: dict[Name, list[Place]] | None = None
-        """The places by their keys. It is made when somebody asks, and kept until the queue is empty."""
+        """An index of the places by key. It is built at its first use, and kept until the queue is empty."""
         self.with_areas: list[Place] = []
-        """These places cover runs of keys."""
+        """The places that cover whole ranges of keys, such as those of slot migrations."""
         self._used: deque[Place] = deque()
-        """Stand-ins for what has run while there were places (`note_used`)."""
+        """Placeholders for the transactions that have run while places were waiting, with their keys and timestamps
+        (`note_used`)."""
         self._is_advancing = False
 
     # -- places
@@ -138,14 +145,15 @@ class Order:
         self._push(place)
 
     def propose(self, wall_us: int) -> int:
-        """A new timestamp that equals the shard's number, modulo the stride."""
+        """Returns a new timestamp that equals the shard's number modulo the stride, so that no other shard proposes
+        it."""
         ts: int = self.clock.tick(wall_us)
         ts += (self.shard - ts) % self.stride
         self.clock.observe(ts)
         return ts
 
     def fix(self, place: Place, ts: int, now_us: int) -> None:
-        """The participants have agreed on a place's timestamp. `advance` has to follow."""
+        """Moves a place to the timestamp on which the participants have agreed. `advance` has to follow."""
         assert ts >= place.ts and not place.is_fixed
         self.clock.observe(ts)
         self.unfixed_count -= 1
@@ -156,7 +164,7 @@ class Order:
             self._push(place)
 
     def remove(self, place: Place) -> None:
-        """A place is over, before or after it was due. `advance` has to follow."""
+        """Removes a place whose transaction has run or was aborted, and releases its locks. `advance` has to follow."""
         del self.places[place]
         place.disown()  # the heap and `_last` must not keep its values alive
         self.unfixed_count -= not place.is_fixed
@@ -177,13 +185,14 @@ class Order:
         self._locks.clear()
 
     def hold(self, place: Place) -> None:
-        """A place that is due cannot run yet. Nobody passes it, and it is due again after `wake`."""
+        """Locks the keys of a place that is due but cannot run yet, so that no later place passes it. `wake` makes it
+        due again."""
         if not place.has_locks:
             place.has_locks = self._locks.try_lock(place, place.locks())
             assert place.has_locks, "they were free"
 
     def wake(self, place: Place) -> None:
-        """`advance` has to follow."""
+        """Makes a held place due again. `advance` has to follow."""
         self._granted.append(place)
 
     def inherit(self, place: Place, holder: Place) -> bool:
@@ -277,7 +286,8 @@ class Order:
         return self._locks.oldest_wait()
 
     def _note_tie(self, place: Place) -> None:
-        """Proposals can be equal while a leader does not know of a new shard, and with more shards than the stride."""
+        """Marks a place that ties with an earlier one. Ties occur with more shards than the stride, or before a leader
+        knows of a new shard."""
         last = self._last
         if len(last) > 0 and last[0].ts == place.ts:
             place.is_tied = any(each.overlaps(place) for each in last)
@@ -288,7 +298,7 @@ class Order:
     # -- what others have to know
 
     def closable_ts(self, last_ts: int) -> int:
-        """The highest timestamp up to `last_ts` at or below which no record will follow."""
+        """Returns the highest timestamp up to `last_ts` at or below which no queued transaction will log a record."""
         for place in self.places:
             if place.may_log and place.ts <= last_ts:
                 last_ts = place.ts - 1
@@ -303,7 +313,7 @@ class Order:
         return len(self.with_areas) > 0 and any(_any_in(place.areas, names) for place in self.with_areas)
 
     def conflicts(self, locks: Sequence[KeyLock]) -> bool:
-        """Whether a newcomer with these locks needs a place."""
+        """Whether a transaction with these locks conflicts with a place, and so has to queue too."""
         if len(self.places) == 0:
             return False
         return any(lock.key is None for lock in locks) or self.covers(key_names(locks))
@@ -328,14 +338,15 @@ class Order:
         return [found[number] for number in sorted(found)]
 
     def taken(self, names: Sequence[Name]) -> list[Name]:
-        """Those of some keys that the transaction which is running, or would run now, must not touch."""
+        """Returns those of these keys that the running transaction, or one that would run now, must not touch."""
         due = self.due
         if due is not None:
             return self._taken(due, names)
         return [name for name in names if self.covers([name])] if self.covers(names) else []
 
     def _taken(self, own: Place, names: Sequence[Name]) -> list[Name]:
-        """A place may touch a further key unless an earlier place wants it, or a later transaction has used it."""
+        """Returns the undeclared keys that a place must not touch: an earlier place wants them, or a later transaction
+        has used them."""
         further = [name for name in names if not own.covers([name])]
         if len(further) == 0:
             return further
@@ -344,7 +355,8 @@ class Order:
         return [name for name in further if any(each.covers([name]) for each in others)]
 
     def note_used(self, names: list[Name], locks: list[KeyLock], ts: int) -> None:
-        """A transaction has run on these keys, and its record or its reply has at most this timestamp."""
+        """Records that a transaction has used these keys at `ts`, so that no earlier place touches them as undeclared
+        keys."""
         if len(self.places) == 0:
             return
         used, lowest_ts = self._used, min([place.ts for place in self.places])
@@ -385,7 +397,7 @@ def _list(by_name: dict[Name, list[Place]], place: Place) -> None:
 
 
 def key_names(locks: Sequence[KeyLock]) -> list[Name]:
-    """The keys of those locks that are on one key."""
+    """Returns the keys of these locks, leaving out the locks on ranges."""
     names: list[Name] = []
     for lock in locks:
         key = lock.key
@@ -399,4 +411,4 @@ def _any_in(areas: list[KeyLock], names: Sequence[Name]) -> bool:
 
 
 def _nothing() -> None:
-    """A stand-in is never due, nor is a place that is over."""
+    """Serves as the callback of a placeholder or of a removed place, which are never due."""

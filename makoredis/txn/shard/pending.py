@@ -1,15 +1,17 @@
-"""What a shard's leader has executed and cannot vouch for yet: undo, finality, voiding (docs/protocol.md).
+"""The transactions that a shard's leader has executed but that can still be lost, and the means to roll them back.
 
-Invariants:
-* `items` is in execution order, which is log order. Undone from the last to the first, they lead back to a state of
-  transactions only that are final and that every snapshot of this node shows.
+Such a transaction is *pending*. It becomes *final* when its entry is committed and its vector is satisfied, and *void*
+when a failover has lost something in its vector (docs/internals/protocol.md). Invariants:
+
+* `items` is in execution order, which is log order. Undoing them from the last to the first leaves only transactions
+  that are final and that this node's snapshot shows.
 * `writers[(db, key)]` is the last transaction not yet final that wrote a key, after `_note_rest`.
 * `readers[(db, key)]` are those that read it and wait for other shards. A writer of the key depends on them too.
   Otherwise its reply could leave before one of them has its place on another shard, and a request that follows that
   reply could be ordered ahead of it there (*timestamp inversion*; NCC, OSDI '23).
-* A transaction's vector covers the open part of the vectors of all whose effects it saw, so whoever saw a void one is
-  void too, and those after it in `items` that are not void did not see it: they can be applied again as they are.
-* For the same reason a final one commutes with all before it that are not final, so it may leave `items` first.
+* A transaction's vector includes the open dependencies of all transactions that it saw. So a transaction that saw a
+  void one is void too, and the later ones that are not void can be applied again unchanged.
+* For the same reason a final transaction commutes with the pending ones before it, so it may leave `items` first.
 """
 
 from collections import deque
@@ -34,7 +36,7 @@ NO_NAMES: Final[list[tuple[int, bytes]]] = []
 
 
 class PendingTransaction:
-    """One transaction in the leader's memory."""
+    """A transaction that the leader has executed, with its dependencies and the inverses of its effects."""
 
     def __init__(self, record: TransactionRecord, vector: Vector, index: int = 0) -> None:
         """
@@ -45,24 +47,25 @@ class PendingTransaction:
         self.record = record
         self.vector = vector
         self.awaited = to_wire(vector) if record.cross is None and vector else _dependencies_of(record)
-        """Its dependencies, without some that are satisfied (`Knowledge.strike_satisfied`)."""
+        """The dependencies that it still waits for. Satisfied ones are removed as they are found
+        (`Knowledge.strike_satisfied`)."""
         self._shards: frozenset[int] | None = None
         self.index = index
         self.position = 0
-        """Its place in the order of execution."""
+        """The transaction's number in the order of execution."""
         self.request_count = request_count(record)
-        """How many clients' requests it was."""
+        """The number of client requests in the transaction."""
         self.undo: list[Undo] = []
         self.is_final = False
         self.is_void = False
         self.gate: Gate | None = None
-        """Opens when it is final; made when somebody waits there."""
+        """The gate that opens when the transaction is final. It is made when the first reply has to wait."""
         self.lock_owner: Hashable = None
-        """Synchronous execution: who holds its locks until it is durable."""
+        """With synchronous execution, the owner of the locks that the transaction holds until it is durable."""
 
     @property
     def shards(self) -> frozenset[int]:
-        """Those in its vector."""
+        """The shards on which the transaction depends."""
         shards = self._shards
         if shards is None:
             shards = self._shards = frozenset([shard for shard, _ in self.vector])
@@ -84,29 +87,32 @@ class PendingList:
         self.writers: dict[tuple[int, bytes], PendingTransaction] = {}
         self.readers: dict[tuple[int, bytes], list[PendingTransaction]] = {}
         self.barrier: PendingTransaction | None = None
-        """The last that changed the shard as a whole."""
+        """The last pending transaction that changed more than single keys, as FLUSHDB does. Every reply has to wait for
+        it."""
         self.handovers: list[PendingTransaction] = []
-        """Those not final that moved keys between shards."""
+        """The pending transactions that have moved slots between shards."""
         self.kept_ts = kept_ts
-        """What is final up to here is never rolled back. The rest up to here are stragglers."""
+        """Final transactions up to this timestamp are never rolled back. Those up to it that are still undecided are
+        *stragglers*."""
         self.stuck: set[tuple[int, int]] = set()
-        """Shard and epoch of the dependencies that stragglers wait for."""
+        """The shards and epochs that the stragglers wait for, which are probably down."""
         self.executed = 0
-        """Clients' requests that were, since the leadership began."""
+        """The number of client requests that have been executed since this leadership began."""
         self.last_position = 0
         self.request_count = 0
-        """Clients' requests in those that are not final."""
+        """The number of client requests in the transactions that are not final."""
         self._plain: deque[PendingTransaction] = deque()
-        """Not final, and depends on nothing but its place in the log."""
+        """The pending transactions that wait only for this shard's log."""
         self._bound: list[PendingTransaction] = []
-        """Not final, and depends on other shards."""
+        """The pending transactions that also wait for other shards."""
         self._origins: set[tuple[int, int]] = set()
-        """At least the shards and epochs in their vectors."""
+        """The shards and epochs on which `_bound` depends, and perhaps some on which it no longer does."""
         self._unnoted_count = 0
-        """So many were appended to `_plain` and are not among the writers. Most are final before anybody asks."""
+        """This many of the last transactions in `_plain` are not in `writers` yet. Most become final before a request
+        needs them there."""
 
     def __len__(self) -> int:
-        """Transactions that are not final."""
+        """Returns the number of transactions that are not final."""
         return len(self._plain) + len(self._bound)
 
     def is_settled(self) -> bool:
@@ -114,7 +120,7 @@ class PendingList:
         return len(self._bound) == 0 and not self._plain
 
     def execute(self, transaction: PendingTransaction, undo: list[Undo] | None = None) -> None:
-        """Appends a transaction. `undo` given: its effects are in the keyspace already."""
+        """Appends a transaction and applies its effects. If `undo` is given, the effects have been applied already."""
         if undo is None:
             undo = self._apply(transaction.record.effects)
         transaction.undo = undo
@@ -158,7 +164,8 @@ class PendingList:
                 others.append(transaction)
 
     def seen_by(self, locks: Sequence[KeyLock]) -> list[PendingTransaction]:
-        """The transactions whose effects show on these keys and are not final; for keys alone, see `seen_on`."""
+        """Returns the pending transactions that a holder of these locks would see. `seen_on` does the same for plain
+        keys."""
         if not self._plain and not self._bound:
             return []
         names: list[tuple[int, bytes]] = []
@@ -181,8 +188,8 @@ class PendingList:
         return bool(self._bound)
 
     def seen_on(self, names: Sequence[tuple[int, bytes]], *, is_write: bool = False) -> list[PendingTransaction]:
-        """The same for keys alone, as whoever runs in place names them. Of those that depend on nothing but their place
-        in the log, the last stands for all. A write also follows the keys' `readers`."""
+        """Returns the pending transactions that a request on these keys depends on. Of those that wait only for this
+        log, the last stands for all. A write also depends on the keys' `readers`."""
         if not self._plain and not self._bound:
             return []
         self._note_rest()
@@ -205,11 +212,12 @@ class PendingList:
         return [item for position, item in sorted(seen.items()) if item.vector or position == plain]
 
     def is_stuck(self, seen: Iterable[PendingTransaction]) -> bool:
-        """Whether a transaction that saw these would wait for a shard that is down. Such must not pile up."""
+        """Whether a transaction that depends on these would wait for a shard that is down. It is refused, so that such
+        work does not pile up."""
         return any(origin in self.stuck for item in seen for origin in item.vector)
 
     def shows_on(self, names: list[tuple[int, bytes]]) -> bool:
-        """Whether `seen_on` would find anything."""
+        """Whether a read of these keys would see a pending transaction."""
         self._note_rest()
         if self.barrier is not None or self.handovers:
             return bool(self.seen_on(names))
@@ -223,7 +231,7 @@ class PendingList:
     def awaited_shards(
         self, names: Sequence[tuple[int, bytes]], *, is_write: bool
     ) -> dict[tuple[int, bytes], frozenset[int]]:
-        """Of those keys on which something shows that depends on other shards, on which."""
+        """Maps each of these keys whose pending work depends on other shards to those shards."""
         found: dict[tuple[int, bytes], frozenset[int]] = {}
         self._note_rest()
         is_keyed = self.barrier is None and not self.handovers
@@ -242,7 +250,7 @@ class PendingList:
         return found
 
     def _handovers_of(self, keys: Iterable[bytes]) -> list[PendingTransaction]:
-        """By which some of these keys came here or left."""
+        """Returns the pending slot migrations that have moved one of these keys into or out of this shard."""
         positions = [position_of(key) for key in keys]
         return [
             item
@@ -252,7 +260,7 @@ class PendingList:
         ]
 
     def of_request(self, name: tuple[int, int, int]) -> PendingTransaction | None:
-        """The transaction of a request that is not final, itself or with a later request of its session."""
+        """Returns the pending transaction that has the reply to a request, or to a later request of its session."""
         for item in reversed(self.items):
             answers = None if item.is_final else answers_of(item.record)
             if answers is not None and answers.has(*name):
@@ -260,7 +268,7 @@ class PendingList:
         return None
 
     def settle(self, knowledge: Knowledge, chosen_index: int) -> list[PendingTransaction]:
-        """Marks what has become final. Returns it, in order. To be called behind `void`.
+        """Marks the transactions that have become final, and returns them in order. Call `void` first.
 
         Below `W` everything is decided, and what was void is gone. A node that was started again may know `W` from its
         checkpoint, and not the watermarks that made it.
@@ -293,9 +301,9 @@ class PendingList:
         return done
 
     def keep(self, ts: int) -> None:
-        """What is final up to `ts` stays for good.
+        """Drops the means to roll back the final transactions up to `ts`.
 
-        After a start that may be behind what the leadership began with: another shard of the node may lack its log.
+        After a start, `ts` may be below the initial `kept_ts`, because another shard of the node may lack its log.
         """
         self.kept_ts = max(self.kept_ts, ts)
         self._trim()
@@ -311,17 +319,17 @@ class PendingList:
             items[:count] = [item for item in items[:count] if not item.is_final]
 
     def bound_to(self, ts: int) -> list[TransactionRecord]:
-        """Those up to a timestamp that wait for other shards."""
+        """Returns the records of the pending transactions up to `ts` that wait for other shards."""
         return [item.record for item in self._bound if item.record.ts <= ts]
 
     def set_aside(self) -> list[PendingTransaction]:
-        """Takes all that are not final out of the keyspace, and returns them. Nothing may run before `put_back`."""
+        """Rolls back all pending transactions for a moment, and returns them. Nothing may run before `put_back`."""
         items = sorted([*self._plain, *self._bound], key=_position)
         self._undo(items)
         return items
 
     def put_back(self, items: Iterable[PendingTransaction]) -> None:
-        """Applies again what was set aside."""
+        """Applies the transactions again that `set_aside` has rolled back."""
         for item in items:
             self._redo(item)
 
@@ -345,7 +353,8 @@ class PendingList:
                 del self.readers[read]
 
     def chosen_above_snapshot(self, chosen_index: int) -> list[tuple[int, TransactionRecord]]:
-        """What a checkpoint has to say beside the rows: with the index of each one's entry."""
+        """Returns the committed transactions that a checkpoint has to list beside its rows, each with the index of its
+        entry."""
         return [
             (item.index, item.record)
             for item in self.items
@@ -353,7 +362,8 @@ class PendingList:
         ]
 
     def void(self, knowledge: Knowledge) -> list[PendingTransaction]:
-        """Takes back what can never become final, and nothing else. Returns it, in order."""
+        """Rolls back the transactions whose vectors are broken, and returns them in order. All others keep their
+        effects."""
         voided = [item for item in self._bound if knowledge.is_broken(item.vector)]
         if not voided:
             return []
@@ -372,9 +382,10 @@ class PendingList:
         return voided
 
     def take_back(self, chosen_index: int) -> list[PendingTransaction]:
-        """Ends with the leadership: only what the snapshot shows stays. Returns what is chosen of the rest, in order.
+        """Rolls the keyspace back to the snapshot when the leadership ends. Returns the committed transactions above
+        it, in order.
 
-        Call `settle` before: what the snapshot shows has to be known as final.
+        Call `settle` first, so that the transactions in the snapshot are marked as final.
         """
         items, self.items = self.items, []
         self._undo(items)
@@ -418,7 +429,7 @@ class PendingList:
         self._note_answers(item, is_late=True)
 
     def _note_answers(self, item: PendingTransaction, *, is_late: bool) -> None:
-        """Records what clients were answered, and what takes that back."""
+        """Adds a transaction's replies to the deduplication table, and the inverse of that to its undo list."""
         answers = answers_of(item.record)
         if answers is not None:
             item.undo.append(self.requests.add(answers, is_late=is_late))
@@ -447,17 +458,17 @@ def _position(item: PendingTransaction) -> int:
 
 
 def vector_of(seen: Iterable[PendingTransaction], knowledge: Knowledge) -> Vector:
-    """What a transaction depends on that saw these."""
+    """Returns the vector that a transaction inherits from the pending transactions that it saw."""
     return join(knowledge.open_part(item.vector) for item in seen)
 
 
 def has_bound(seen: list[PendingTransaction]) -> bool:
-    """Whether any of them waits for other shards."""
+    """Whether any of these transactions waits for other shards."""
     return any(len(item.vector) > 0 for item in seen)
 
 
 def only_read(names: Sequence[tuple[int, bytes]], effects: list[Effect]) -> list[tuple[int, bytes]]:
-    """Those of a transaction's keys that it has not written, each once."""
+    """Returns those of a transaction's keys that it has not written, each once."""
     reads: dict[Any, None] = dict.fromkeys(names)
     for effect in effects:
         reads.pop((effect.db, effect.key), None)
@@ -465,7 +476,7 @@ def only_read(names: Sequence[tuple[int, bytes]], effects: list[Effect]) -> list
 
 
 def latest_ts(seen: list[PendingTransaction]) -> int:
-    """The highest timestamp among them; 0 if none."""
+    """Returns the highest timestamp of these transactions; 0 if there are none."""
     ts = 0
     for item in seen:
         ts = max(ts, item.record.ts)

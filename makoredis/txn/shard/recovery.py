@@ -1,10 +1,13 @@
-"""A new leader: what it makes of its replica before it serves (docs/protocol.md).
+"""Turns a replica into its shard's leader after an election (docs/internals/protocol.md, "A failover").
 
-1. Wait until the first, empty entry of its own term is chosen. Then the replica has taken in the whole log.
-2. Take over the replica: the node's snapshot, and what is chosen above it. The log's facts decide what of that is void.
-   Apply the rest as pending: its dependencies may still break.
-3. Propose the first entry of the new epoch. It closes the earlier ones at the `closed_ts` of the last entry before it.
-4. When that entry is chosen, and not before, the fact is true on every later leader's log: announce it, and serve.
+Other shards may depend on work that the previous leadership, or *epoch*, has lost. So the new leader has to establish
+where that epoch ended, in a way that no later leader can contradict:
+
+1. It waits until the first, empty entry of its own term is committed. Its replica has then taken in the whole log.
+2. It takes over the committed transactions above the node's snapshot. The epoch ends in the log decide which of them
+   are void. It applies the rest as pending, because their dependencies may still break.
+3. It proposes the first entry of its epoch, which closes the earlier epochs at the `closed_ts` of the entry before it.
+4. Once that entry is committed, every later leader has it too. Only then does it announce the end, and serve.
 """
 
 from random import Random
@@ -27,7 +30,7 @@ def recover(
     wall_us: int,
     machine: type[Participant] = Participant,
 ) -> Participant:
-    """The leader of a new epoch. It serves when its first entry is chosen.
+    """Returns the leader of a new epoch, which serves once its first entry is committed.
 
     Args:
         replica: has the whole log. It belongs to the leader until that steps down.

@@ -1,9 +1,14 @@
-"""What one node knows of all shards' logs: the vector watermark, and which epochs ended where.
+"""What one node knows of all shards' logs. From this it decides whether a transaction is final, void or still pending.
 
-All of it is monotone, so stale knowledge only makes somebody wait. Invariants:
+A shard's *watermark* is the timestamp up to which its log is complete and committed, and `W`, the global watermark, is
+the lowest of them. An *epoch* is one leadership of a shard. The next leader announces where it ended; the source calls
+such an end a *fact*. This knowledge only grows, so a node that lags makes replies wait, but never decides wrongly.
+
+Invariants:
+
 * A shard's watermark belongs to an epoch and is never relabelled as another epoch's: that epoch may have lost it.
-* `(epoch, watermark)` of a shard never decreases, and neither does the global watermark.
-* The global watermark stands still while a newer shard set is known to exist: it may lack a shard (docs/adr/0083).
+* `(epoch, watermark)` of a shard never decreases, and neither does `W`.
+* `W` stands still while a newer shard set is known to exist, because it may lack a shard (docs/adr/0083).
 * A closed epoch has one final timestamp, for ever: it is announced only after a majority has the entry that says so.
 
 The last `FACTS_MAX` epoch ends of a shard are always kept. An earlier one is kept until `W` and this node's replicas
@@ -22,43 +27,44 @@ from makoredis.txn.watermark.vectors import Vector, WireVector, join_into
 FACTS_MAX: Final = 100
 """How many of a shard's leaderships are remembered however long ago they ended."""
 FACTS_KEEP_US = 600_000_000
-"""How long the others are."""
+"""The ends of older leaderships are remembered for this many microseconds: ten minutes."""
 _NO_FACTS: Final[list[ClosedEpochs]] = []
 
 
 class Knowledge:
-    """The vector watermark and the closed epochs that a node has heard of."""
+    """The watermarks of all shards, and the ends of their epochs, as far as this node has heard of them."""
 
     def __init__(self, shards: Sequence[int], authority: Authority | None = None) -> None:
         self.shards = tuple(shards)
         self.authority = Authority() if authority is None else authority
-        """It gets the floors of the logs. A node has one for all its groups."""
+        """Collects the lowest version of users and definitions that each log accepts. A node has one for all its
+        groups."""
         self.watermarks: dict[int, tuple[int, int]] = {}
-        """Shard → (epoch, ts)."""
+        """By shard, its latest known epoch and that epoch's watermark."""
         self.closed: dict[int, list[ClosedEpochs]] = {}
-        """By shard, without overlap, in no particular order."""
+        """By shard, the known ends of its epochs. They do not overlap, and have no particular order."""
         self._last_closed: dict[int, int] = {}
-        """By shard, the latest epoch that has been among them. Nearly every dependency is on a later one."""
+        """By shard, the latest epoch that is known to have ended. Nearly every dependency is on a later one."""
         self.may_lack_ends = False
         """Whether a shard has had so many leaderships that its announcements may leave some out."""
         self.proven: Vector = {}
         """Dependencies that a checkpoint or a log has shown to be satisfied. They do not count for `W`."""
         self.version = 0
-        """Grows with every piece of news."""
+        """A counter that rises whenever this knowledge grows, so that callers can skip a check if it has not."""
         self.facts_version = 0
-        """Grows with every epoch that is heard to have ended."""
+        """A counter that rises with each newly learned end of an epoch."""
         self.global_ts = 0
-        """`W`: every shard's log is chosen up to here."""
+        """`W`, the lowest watermark: every shard's log is complete and committed up to this timestamp."""
         self.applied_ts = 1 << 61
         """The lowest timestamp of this node's replicas, which the snapshot keeps up to date."""
         self.highest_ts = 0
-        """Of all watermarks."""
+        """The highest watermark of any shard."""
         self.logged_ts = 0
         """How far `W` has to get to show what is committed in this node's replicas."""
         self.set_version = 0
-        """Of the shard set that `shards` come from."""
+        """The version of the shard set from which `shards` was taken."""
         self.heard_version = 0
-        """The highest that is known to exist."""
+        """The highest version of the shard set that is known to exist."""
 
     @property
     def is_outdated(self) -> bool:
@@ -66,19 +72,22 @@ class Knowledge:
         return self.heard_version > self.set_version
 
     def note_version(self, version: int) -> None:
-        """A shard set of this version exists. To be called before a watermark is taken in that comes with it."""
+        """Records that a shard set of this version exists. Call it before `advance` for a watermark that came with the
+        version."""
         if version > self.heard_version:
             self.heard_version = version
 
     def change_shards(self, shards: Sequence[int], version: int) -> None:
-        """`W` is over these shards from now on. What is known of others stays: vectors may name them."""
+        """Computes `W` over these shards from now on. What is known of other shards stays, because vectors may name
+        them."""
         self.shards, self.set_version = tuple(shards), version
         self.note_version(version)
         self._raise_global()
         self.version += 1
 
     def hear(self, announced: Watermark) -> bool:
-        """Takes in an announcement, however old. Returns whether anything is new."""
+        """Records a leader's announcement of its watermark and epoch ends, however old it is. Returns whether anything
+        was new."""
         # Nearly every announcement repeats the known list, and `learn` is quadratic in its length.
         is_new = announced.closed != self.closed.get(announced.shard) and self.learn(announced.closed)
         return self.advance(announced.shard, announced.epoch, announced.ts) or is_new
@@ -105,24 +114,24 @@ class Knowledge:
         self.global_ts = lowest or self.global_ts
 
     def raise_global(self, ts: int) -> None:
-        """Somebody has seen `W` at `ts`: a checkpoint of this node, from before its start."""
+        """Raises `W` to a value that this node stored in a checkpoint before its start."""
         self.global_ts = max(self.global_ts, ts)
         self.version += 1
 
     def prove(self, vector: Vector) -> None:
-        """These dependencies are satisfied."""
+        """Records that a checkpoint or a log has shown these dependencies to be satisfied."""
         if not self.is_satisfied(vector):
             join_into(self.proven, vector)
             self.version += 1
 
     def satisfied(self) -> Vector:
-        """All that is known to be satisfied in the epochs that are not known to be closed."""
+        """Returns the highest timestamp that is known to be durable in each epoch that is not known to have ended."""
         vector = {(shard, epoch): ts for shard, (epoch, ts) in self.watermarks.items()}
         join_into(vector, self.proven)
         return {origin: ts for origin, ts in vector.items() if self._find(*origin) is None}
 
     def still_needed(self, facts: Iterable[ClosedEpochs]) -> list[ClosedEpochs]:
-        """Those of some facts, in no particular order, that somebody may depend on."""
+        """Returns those of these epoch ends that are recent enough for a transaction to depend on them."""
         by_shard: dict[int, list[ClosedEpochs]] = {}
         for fact in sorted(facts, key=_first):
             by_shard.setdefault(fact.shard, []).append(fact)
@@ -136,15 +145,15 @@ class Knowledge:
         ]
 
     def forget(self) -> None:
-        """Drops what nobody depends on any more."""
+        """Drops the epoch ends that are too old for any transaction to depend on them."""
         for shard, facts in self.closed.items():
             if len(facts) > FACTS_MAX:
                 self.closed[shard] = self.still_needed(facts)
 
     def learn(self, facts: Iterable[ClosedEpochs]) -> bool:
-        """Takes in facts from an announcement or a log. Returns whether any is new.
+        """Records epoch ends from an announcement or a log. Returns whether any is new.
 
-        Raises: Fatal if one contradicts what is known: then two majorities have chosen different logs.
+        Raises: Fatal if one contradicts what is known: then two majorities have committed different logs.
         """
         is_new = False
         for fact in facts:
@@ -173,7 +182,7 @@ class Knowledge:
         return None
 
     def epoch_of(self, shard: int) -> int:
-        """The latest epoch of a shard that it has heard of; 0 if none."""
+        """Returns the latest epoch of a shard whose watermark this node has heard; 0 if none."""
         return self.watermarks.get(shard, (0, 0))[0]
 
     def is_satisfied(self, vector: Vector) -> bool:
@@ -181,7 +190,8 @@ class Knowledge:
         return all(self.is_durable(origin[0], origin[1], ts) for origin, ts in vector.items())
 
     def strike_satisfied(self, awaited: WireVector) -> bool:
-        """The same for dependencies that are checked repeatedly: removes satisfied ones, until one is not."""
+        """Removes satisfied dependencies from a list, so that they are not checked again. Returns whether none is
+        left."""
         while len(awaited) > 0:
             shard, epoch, ts = awaited[-1]
             if not self.is_durable(shard, epoch, ts):
@@ -190,7 +200,7 @@ class Knowledge:
         return True
 
     def is_durable(self, shard: int, epoch: int, ts: int) -> bool:
-        """Whether one dependency is satisfied."""
+        """Whether the work of a shard's epoch up to `ts` can no longer be lost."""
         watermark = self.watermarks.get(shard)
         if watermark is not None and watermark[0] == epoch and watermark[1] >= ts:
             return True
@@ -200,7 +210,7 @@ class Knowledge:
         return ts <= (self.proven.get((shard, epoch), 0) if self.proven else 0)
 
     def is_broken(self, vector: Vector) -> bool:
-        """Whether something in a vector is lost: whoever depends on it is void."""
+        """Whether a vector names work that a failover has lost. A transaction with that vector is void."""
         if not self.closed:
             return False
         for (shard, epoch), ts in vector.items():
@@ -210,7 +220,7 @@ class Knowledge:
         return False
 
     def any_broken(self, dependencies: WireVector) -> bool:
-        """The same for a vector as a message or a record has it."""
+        """Like `is_broken`, for a vector in the form of a message or a log record."""
         for shard, epoch, ts in dependencies:
             fact = self._find(shard, epoch)
             if fact is not None and ts > fact.final_ts:
@@ -222,7 +232,8 @@ class Knowledge:
         return ts <= self.global_ts or self.is_satisfied(vector) or self.is_broken(vector)
 
     def open_part(self, vector: Vector) -> Vector:
-        """What is still to be waited for, and what is broken."""
+        """Returns the dependencies of a vector that are not satisfied: those that are still awaited, and those that are
+        broken."""
         return {origin: ts for origin, ts in vector.items() if not self.is_durable(origin[0], origin[1], ts)}
 
 

@@ -1,25 +1,25 @@
-"""Dependency vectors: what must be durable elsewhere before a transaction may be shown (Mako §5; docs/protocol.md).
+"""A transaction's *vector* says what must be durable on other shards before its reply may leave (Mako §5).
 
-A vector maps `(shard, epoch)` to a timestamp: everything that this leadership of this shard did up to then. It is
-keyed by both, because what was promised in an older epoch is not covered by a watermark of a newer one.
+It maps `(shard, epoch)` to a timestamp, and so names everything that this leadership of that shard did up to then.
+The epoch is part of the key because a new leader's watermark says nothing about what its predecessor has lost.
 """
 
 from collections.abc import Iterable
 
 Vector = dict[tuple[int, int], int]
-"""(shard, epoch) → timestamp."""
+"""Maps a shard and one of its epochs to the timestamp up to which that epoch's work has to be durable."""
 WireVector = list[tuple[int, int, int]]
 
 
 def join_into(target: Vector, other: Vector) -> None:
-    """Makes `target` depend on all that `other` depends on: the larger timestamp per shard and epoch."""
+    """Adds the dependencies of `other` to `target`, keeping the larger timestamp for each shard and epoch."""
     for origin, ts in other.items():
         if ts > target.get(origin, 0):
             target[origin] = ts
 
 
 def join(vectors: Iterable[Vector]) -> Vector:
-    """The least vector that covers all of them."""
+    """Returns the smallest vector that includes the dependencies of all these vectors."""
     result: Vector = {}
     for vector in vectors:
         join_into(result, vector)
@@ -27,10 +27,10 @@ def join(vectors: Iterable[Vector]) -> Vector:
 
 
 def to_wire(vector: Vector) -> WireVector:
-    """The form that goes to peers and to the log."""
+    """Returns a vector as sorted (shard, epoch, timestamp) rows, for messages and the log."""
     return [(shard, epoch, ts) for (shard, epoch), ts in sorted(vector.items())]
 
 
 def from_wire(rows: WireVector) -> Vector:
-    """The inverse of `to_wire`."""
+    """Builds a vector from the rows that `to_wire` has made."""
     return {(shard, epoch): ts for shard, epoch, ts in rows}

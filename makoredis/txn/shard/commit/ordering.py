@@ -1,10 +1,11 @@
-"""A shard's part in agreeing on the order of transactions, and in running independent ones (docs/protocol.md).
+"""A shard's leader proposes a timestamp for a cross-shard transaction, and runs its part at the agreed one.
 
-An *independent* transaction needs no vote: each shard runs its part once, at its place, and logs it. So nothing may
-refuse it after the proposal, and its vector is fixed before anybody knows what it will see. Hence:
+The transaction waits at a *place* in the shard's queue (`order`). An *independent* transaction, whose commands each
+stay in one shard, needs no vote: each shard runs its part once, at its place, and logs it. So nothing may refuse it
+after the proposal, and its vector is fixed before anybody knows what it will see. Hence:
 
 * What could make this shard vote no is found before the proposal, which then says `must_lock`.
-* A slot migration does not pass an independent transaction on its keys that has been proposed without that.
+* A slot migration does not pass an independent transaction on its keys that has been proposed without `must_lock`.
 * The proposal names the shards on which the keys depend. If the transaction finds another dependency at its place, it
   waits until that one is decided. All that it waits for has a lower timestamp, so there is no cycle.
 * If it can never run, the transaction is in doubt, and the end of the epoch voids it everywhere.
@@ -25,19 +26,21 @@ from makoredis.txn.watermark.vectors import WireVector, from_wire, to_wire
 
 
 class Ordering:
-    """Queues transactions, and runs them at their places."""
+    """Queues cross-shard transactions at one shard, and runs each when its place is due."""
 
     def __init__(self, state: ShardState, voting: Voting, results: ResultSender) -> None:
         self.state = state
         self.voting = voting
         self.results = results
         self._waiting: list[Undecided] = []
-        """At least those that wait at their places (`Undecided.is_waiting`)."""
+        """The transactions that are due but wait for a dependency (`Undecided.is_waiting`), and perhaps some that have
+        ended."""
 
     # -- proposals
 
     def queue(self, transaction: Undecided) -> None:
-        """Gives a transaction a place, now or when no transaction without one holds its keys."""
+        """Gives a transaction a place in the order. If a transaction outside the order has locked its keys, it first
+        waits for that one."""
         state = self.state
         if not state.locks.is_empty() and state.locks.is_blocked(transaction.locks):
             rare_branch("order: a place is withheld behind a try")
@@ -52,7 +55,8 @@ class Ordering:
         return False
 
     def admit(self, transaction: Undecided) -> None:
-        """No transaction without a place is in its way."""
+        """Gives a transaction a place and sends its proposal. The caller has checked that no lock from outside the
+        order is in its way."""
         state, prepare = self.state, transaction.prepare
         place = self.new_place(transaction)
         if prepare.is_independent:
@@ -128,7 +132,7 @@ class Ordering:
         return self.state.pending.seen_on(transaction.names(), is_write=not transaction.prepare.is_read_only)
 
     def retract(self, transaction: Undecided) -> None:
-        """Another shard has queued a transaction for which this one has voted at once."""
+        """Withdraws this shard's immediate vote and queues the transaction, because another shard had to queue it."""
         rare_branch("order: a try is retracted")
         fresh = self.state.prepared[transaction.prepare.id] = Undecided(transaction.prepare, transaction.deadline_us)
         self.state.let_go(transaction)
@@ -137,7 +141,8 @@ class Ordering:
     # -- the agreed timestamp
 
     def fix_to_lock(self, transaction: Undecided, ts: int) -> None:
-        """A transaction will lock and vote at its place."""
+        """Fixes a transaction's place at the agreed timestamp. When the place is due, the transaction locks its keys
+        and votes."""
         place = transaction.place
         assert place is not None
         if ts >= place.ts:
@@ -146,7 +151,8 @@ class Ordering:
             self._fix(place, ts)
 
     def fix_to_run(self, transaction: Undecided, decision: Commit | Answer) -> None:
-        """A transaction that has not voted is committed, and will run at its place."""
+        """Fixes the place of an independent transaction that the coordinator has committed. It runs when the place is
+        due."""
         place = transaction.place
         assert place is not None
         if decision.ts < place.ts or not transaction.prepare.is_independent:
@@ -187,7 +193,7 @@ class Ordering:
                 self.voting.run_and_vote(transaction, place.ts)
 
     def is_covered(self, transaction: Undecided, ts: int) -> bool:
-        """Whether a decided transaction's vector has all that is open of the transactions that it would see."""
+        """Whether a committed transaction's vector includes every open dependency of the pending work on its keys."""
         pending, knowledge, vector = self.state.pending, self.state.knowledge, transaction.vector
         if not pending.has_bound or (min(vector.values()) >= ts - 1 and pending.depends_within(vector)):
             return True
@@ -198,7 +204,8 @@ class Ordering:
         return True
 
     def follows_open(self, transaction: Undecided, ts: int) -> bool:
-        """Whether a writer that cannot list what it reads would see a transaction that is not final."""
+        """Whether a writer of a whole range of keys would see an earlier transaction that still waits for other
+        shards."""
         pending = self.state.pending
         return not transaction.prepare.is_read_only and transaction.has_area() and len(pending.bound_to(ts - 1)) > 0
 
@@ -208,7 +215,8 @@ class Ordering:
         self._waiting.append(transaction)
 
     def wake_waiting(self) -> None:
-        """The log or the knowledge has grown."""
+        """Checks the transactions that wait for a dependency again, after new entries were committed or watermarks
+        heard."""
         if len(self._waiting) == 0:
             return
         waiting, self._waiting = self._waiting, []
@@ -219,7 +227,8 @@ class Ordering:
         self.state.order.advance()
 
     def _strand(self, transaction: Undecided, place: Place) -> None:
-        """Other shards may have run a transaction that this one cannot."""
+        """Handles a committed transaction that cannot run here. A read is aborted. A write stays in doubt, because
+        other shards may have run it."""
         rare_branch("order: a decided transaction cannot run")
         if transaction.prepare.is_read_only:
             self._abort(transaction)
