@@ -49,7 +49,7 @@ def run(client: Client, options: argparse.Namespace) -> Any:
     """Does what the command line says. Returns what is to be shown."""
     command: str = options.command
     if command == "status":
-        return _with_health(client, with_leaders_view(client, _status(client)))
+        return _with_health(client, _with_own_address(client, with_leaders_view(client, _status(client))))
     if command == "each":
         return _each(client, options)
     if command == "finalize":
@@ -110,6 +110,13 @@ def _finalize(client: Client, options: argparse.Namespace) -> Any:
     if level == previous:
         text = f"feature level {level} is active, and no node supports a higher one"
     return {"feature_level": level, "previous_feature_level": previous, "text": text}
+
+
+def _with_own_address(client: Client, status: Status) -> Status:
+    """A standalone node announces no address, so its row shows the one at which it was reached."""
+    if len(status["nodes"]) == 1 and status["nodes"][0]["client_address"] is None:
+        status["nodes"][0]["client_address"] = client.address.place
+    return status
 
 
 def _with_health(client: Client, status: Status) -> Status:
@@ -215,18 +222,16 @@ def _each(client: Client, options: argparse.Namespace) -> Any:
             errors[name] = str(failure)
         finally:
             other.close()
-    # Programs get one line for each node, as in every release.
-    lines_of = _lines_of if sys.stdout.isatty() and not options.json else lambda answer: [answer]
-    text = "\n".join(f"{node}: {line}" for node, answer in answers.items() for line in lines_of(answer))
+    text = "\n".join(f"{node}: {line}" for node, answer in answers.items() for line in _lines_of(answer))
     return {"answers": answers, "errors": errors, "text": text}
 
 
 def _lines_of(reply: Any) -> list[str]:
-    """For people: a line for each element, behind the names of the maps that it is in."""
+    """Returns a line for each element of a reply, such as an entry of the slow log, for grep and sort."""
     if isinstance(reply, dict):
         return [f"{name} {line}" for name, value in reply.items() for line in _lines_of(value)] or ["(empty)"]
     if isinstance(reply, list):
-        return [line for each in reply for line in _lines_of(each)] or ["(empty)"]
+        return [" ".join(_lines_of(each)) for each in reply] or ["(empty)"]
     return ["(nil)"] if reply is None else str(reply).splitlines() or ['""']
 
 
@@ -330,7 +335,8 @@ def table(status: Status) -> str:
         live = "dead" if node.get("health") == "dead" else {None: "?", 0: "no", 1: "yes"}[node["live"]]
         if node["clock_refused"]:
             live = f"no: its clock is {node['clock_offset_us'] // 1000} ms ahead"
-        shown = (node["client_address"], node["peer_address"], live, node["state"], node["match_index"], node["lag"])
+        peer_address = node["peer_address"] or ("-" if len(status["nodes"]) == 1 else None)
+        shown = (node["client_address"], peer_address, live, node["state"], node["match_index"], node["lag"])
         cells = (str(node["id"]), role, *("?" if value is None else str(value) for value in shown))
         counts = (str(node["replicas"]), str(leaders.count(node["id"]))) if has_factor else ()
         rows.append((*cells, *(node.get(name) or "-" for name in extras), *counts))

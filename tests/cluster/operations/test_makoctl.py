@@ -1,13 +1,12 @@
 """makoctl against a real cluster."""
 
 import json
-import sys
+import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
 
 import pytest
 import redis
@@ -45,10 +44,11 @@ def test_a_node_comes_and_another_goes(tmp_path: Path, capsys: pytest.CaptureFix
             with cluster[node].client() as client:
                 assert client.config_get("slowlog-max-len") == {"slowlog-max-len": "77"}
         getting = ("each", "CONFIG", "GET", "slowlog-max-len")
-        assert makoctl(*getting) == "".join(f"{node}: {{'slowlog-max-len': '77'}}\n" for node in (2, 3, 4))
-        with patch.object(sys.stdout, "isatty", return_value=True):
-            assert makoctl(*getting) == "".join(f"{node}: slowlog-max-len 77\n" for node in (2, 3, 4))
-            assert makoctl("each", "GET", "nothing") == "2: (nil)\n3: (nil)\n4: (nil)\n"
+        assert makoctl(*getting) == "".join(f"{node}: slowlog-max-len 77\n" for node in (2, 3, 4))
+        assert makoctl("each", "GET", "nothing") == "2: (nil)\n3: (nil)\n4: (nil)\n"
+        makoctl("each", "CONFIG", "SET", "slowlog-log-slower-than", "0")
+        entries = makoctl("each", "SLOWLOG", "GET", "2").splitlines()
+        assert [re.fullmatch(r"(\d): \d+ \d+ \d+ \w+ [^\[]*", line)[1] for line in entries] == [*"223344"]
         assert "still in progress" in makoctl("--timeout", "5", "add", "9", "127.0.0.1:1", status=3)
         for command in ("drain", "undrain", "remove", "transfer"):
             assert "node 10 is not a member of cluster" in makoctl(command, "10", status=1)
@@ -103,3 +103,11 @@ def _is_busy(node: Node) -> bool:
 def test_nobody_there(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--port", "1", "--timeout", "0", "status"]) == 1
     assert capsys.readouterr().err.startswith("makoctl: 127.0.0.1:1: ")
+
+
+def test_the_status_of_a_single_node_has_its_address(new_server, capsys):
+    server = new_server()
+    server.start()
+    assert main(["--port", str(server.port), "status"]) == 0
+    row = next(line for line in capsys.readouterr().out.splitlines() if line.startswith("1 "))
+    assert row.split()[2:4] == [f"127.0.0.1:{server.port}", "-"]
