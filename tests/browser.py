@@ -19,13 +19,12 @@ OPTIONS = (
     "--disable-component-update",
     "--disable-sync",
     "--disable-dev-shm-usage",
-    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
     "--window-size=1280,1100",
 )
 
 
 @contextmanager
-def chromium(profile: Path) -> Iterator[webdriver.Chrome]:
+def chromium(profile: Path, hosts: str = "127.0.0.1") -> Iterator[webdriver.Chrome]:
     """Skips the test where Chromium is missing, unless MAKOREDIS_REQUIRE_CHROMIUM is set, as in CI."""
     browser, driver = shutil.which("chromium") or shutil.which("chromium-browser"), shutil.which("chromedriver")
     if browser is None or driver is None:
@@ -36,6 +35,7 @@ def chromium(profile: Path) -> Iterator[webdriver.Chrome]:
     options.binary_location = browser
     for option in (*OPTIONS, f"--user-data-dir={profile}", *(["--no-sandbox"] if os.geteuid() == 0 else [])):
         options.add_argument(option)
+    options.add_argument(f"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE {hosts}")
     options.set_capability("goog:loggingPrefs", {"browser": "WARNING"})
     with webdriver.Chrome(options, webdriver.ChromeService(driver)) as opened:
         yield opened

@@ -2,7 +2,8 @@
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from dataclasses import field
+from dataclasses import field, replace
+from math import inf
 
 from makoredis.base.ids import ShardId
 from makoredis.base.record import record
@@ -12,6 +13,11 @@ from makoredis.data.slot_table import Run
 
 Finding = tuple[str, str]
 """Kind and text of an event."""
+REACHABLE, UNREACHABLE = "became reachable", "became unreachable"
+HANG_SECONDS = 3.0
+"""Observations are a second apart. A longer gap than this means that the node itself has hung."""
+RECONNECT_SECONDS = 5.0
+"""After its own hang, a node has this time to hear from its peers before it calls them unreachable."""
 
 
 @record
@@ -48,9 +54,16 @@ class Observer:
         self._last = Observation(False, {}, frozenset(), frozenset(), frozenset(), [], frozenset(), False, {})
         self._settled_slots: list[Run] = []
         """The slots when no migration was in progress last."""
+        self._observed_at = inf
+        self._woke_at = -inf
 
-    def observe(self, now: Observation) -> list[Finding]:
-        """What has happened since the last call."""
+    def observe(self, now: Observation, at: float) -> list[Finding]:
+        """Returns what has happened since the last call. `at` is the monotonic time, in seconds."""
+        if at - self._observed_at > HANG_SECONDS:
+            self._woke_at = at
+        self._observed_at = at
+        if at - self._woke_at < RECONNECT_SECONDS:
+            now = replace(now, connected=now.connected | self._last.connected)
         before, self._last = self._last, now
         found = [*self._elections(before, now), *self._local(before, now)]
         if before.is_current:
@@ -70,9 +83,9 @@ class Observer:
         elif before.is_disk_full and not now.is_disk_full:
             yield "disk", f"the disk of node {self._node} has space again"
         for node in sorted((before.connected - now.connected) & now.members):
-            yield "link", f"node {node} became unreachable"
+            yield "link", f"node {node} {UNREACHABLE}"
         for node in sorted((now.connected - before.connected) & before.members) if before.is_current else ():
-            yield "link", f"node {node} became reachable"
+            yield "link", f"node {node} {REACHABLE}"
         for command, calls in now.flushes.items():
             if growth(before.flushes.get(command, 0), calls):
                 yield "flush", f"a client of node {self._node} ran {command}"

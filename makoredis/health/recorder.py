@@ -1,6 +1,7 @@
 """Keeps a node's last hour for the console. It runs on every node, with or without an HTTP port.
 
 Once a second it reads counters that exist anyway. It sends pings while the node is in use, and a report on request.
+It also sends a report when the node has a new slow command, which would otherwise die with the node.
 """
 
 import time
@@ -23,9 +24,10 @@ from makoredis.health.events import Observer, growth
 from makoredis.health.pings import Pings
 from makoredis.health.readiness import Readiness
 from makoredis.health.reports import EVENTS_MAX, HISTORY_SECONDS, SAMPLE_SECONDS, Event, Report, Sample
-from makoredis.health.survey import Survey
+from makoredis.health.survey import NO_HISTORY, Survey
 from makoredis.server.memory.meter import resident_bytes
 from makoredis.server.server import Server
+from makoredis.server.stats.slowlog import Slowest
 from resp.replies import Reply
 
 
@@ -49,6 +51,8 @@ class Recorder:
         self._errors_per_second = 0.0
         self._peers: set[int] = set()
         """These members have been connected since the last sample."""
+        self._slowest: list[Slowest] = []
+        """These are the slow commands that the peers have been sent."""
         self._pings = Pings(server)
         self._has_failed = False
         self._durability = server.node.durability
@@ -108,12 +112,20 @@ class Recorder:
         self._log_durability()
         observation = probe.observation(self._server)
         self._peers |= observation.connected & observation.members
-        for kind, text in self._observer.observe(observation):
+        self._share_slow_commands(now, observation.connected & observation.members)
+        for kind, text in self._observer.observe(observation, monotonic()):
             self._events[kind].append(Event(now, kind, text))
         self._lag_us = max(self._lag_us, self._watermark_lag_us())
         at = int(now) // SAMPLE_SECONDS * SAMPLE_SECONDS
         if not self._samples or at != self._samples[-1].at:  # also after the clock was set back
             self._samples.append(self._sample(at))
+
+    def _share_slow_commands(self, now: float, peers: frozenset[int]) -> None:
+        before, self._slowest = self._slowest, self._server.slowlog.slowest(now - HISTORY_SECONDS)
+        if peers and self._slowest != before:
+            response = ReportResponse(wire_encode(self.report(NO_HISTORY)))
+            for peer in sorted(peers):
+                self._server.node.outbox.send(NodeId(peer), response)
 
     def _log_durability(self) -> None:
         """Logs when the node begins or ceases to sync more than it was configured to."""

@@ -1,4 +1,4 @@
-"""Gathers the reports of all nodes over the peer connections, and judges them. Nothing is sent unless somebody asks.
+"""Gathers the reports of all nodes over the peer connections, and judges them. A survey runs only on request.
 
 `Survey` serves MAKO HEALTH, and the HTTP port through `web.cluster_view`.
 """
@@ -15,6 +15,7 @@ from makoredis.cluster.net.messages import ReportRequest, ReportResponse
 from makoredis.health import probe
 from makoredis.health.redaction import without_names
 from makoredis.health.reports import NodeState, Report, decode_report
+from makoredis.health.slow_commands import SlowCommandHistory
 from makoredis.health.verdict import Facts, Layout, overview, summary
 from makoredis.server.server import Server
 from resp.replies import Map, Reply
@@ -51,11 +52,13 @@ class Survey:
         self._states: dict[int, tuple[float, NodeState]] = {}
         """The last of each peer, and when it came."""
         self._rounds: list[_Round] = []
+        self.slow_commands = SlowCommandHistory()
 
     def gather(self, since: Callable[[int], int], done: Done) -> None:
         """Requests each node's report, with its history from `since(node)` on. `done` may be called at once."""
         node, layout = self._server.node, probe.layout(self._server)
         own, members = self._own_report(since(layout.node)), {member.id for member in layout.members}
+        self._keep_slow_commands(own.state)
         asked = [peer for peer in own.state.connected if peer in members]
         for peer in asked:
             node.outbox.send(NodeId(peer), ReportRequest(since(peer)))
@@ -78,9 +81,15 @@ class Survey:
             console.log("warning", f"node {peer} sent a report that the console cannot read: {error}")
             return
         self._states[peer] = (self._server.node.now(), report.state)
+        self._keep_slow_commands(report.state)
         for round in self._rounds[:]:
             round.reports.append(report)
             self._end_if_due(round)
+
+    def _keep_slow_commands(self, state: NodeState) -> None:
+        if state.vitals is not None:
+            started = self._server.clock.now - state.uptime_seconds
+            self.slow_commands.add(state.node, state.vitals.slow_commands, started)
 
     def _end_if_due(self, round: _Round) -> bool:
         """Returns whether the round is over."""

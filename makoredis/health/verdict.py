@@ -16,7 +16,7 @@ from typing import Any
 
 from makoredis.base.record import fields_of, record
 from makoredis.health.advice import Cause
-from makoredis.health.reports import NodeState, ReplicaState, ShardState, Vitals
+from makoredis.health.reports import NodeState, ReplicaState, ShardState
 from makoredis.placement.model import Labels
 
 NAMES_MAX = 6
@@ -192,16 +192,8 @@ def _node(member: Member, health: str, states: States, shards: list[Facts]) -> F
     facts["console"] = f"{facts['address'].rpartition(':')[0]}:{states[member.id].http_port}" if has_console else None
     facts["cold"] = None if state is None or state.cold is None else fields_of(state.cold)
     vitals = None if state is None else state.vitals
-    facts["vitals"] = vitals and fields_of(vitals) | {"slow_commands": _slow_commands(vitals, states)}
+    facts["vitals"] = vitals and {name: value for name, value in fields_of(vitals).items() if name != "slow_commands"}
     return facts
-
-
-def _slow_commands(vitals: Vitals, states: States) -> list[Facts]:
-    """Returns a node's slow commands, except those that another node has executed and reports."""
-    reported = [each for state in states.values() if state.vitals for each in state.vitals.slow_commands]
-    forwarded = {(each.name, each.duration_us) for each in reported if each.is_forwarded}
-    own = [each for each in vitals.slow_commands if each.is_forwarded or (each.name, each.duration_us) not in forwarded]
-    return [{"at": each.at, "name": each.name, "duration_us": each.duration_us} for each in own]
 
 
 def _shard(

@@ -39,7 +39,8 @@ class ClusterView:
         """Everything that the console shows, with the charts from a time on."""
         await self._refresh(task)
         shown = {"charts": charts(self._histories, self._up, since), "events": recent_events(self._histories)}
-        return {"time": time.time(), **self._overview, **shown}
+        now = time.time()
+        return {"time": now, **self._overview, **shown, "slow_commands": self._survey.slow_commands.slowest(now)}
 
     async def _refresh(self, task: Task) -> None:
         try:

@@ -6,6 +6,7 @@ from math import inf
 from typing import Any
 
 from makoredis.base.latencies import no_latencies, percentile
+from makoredis.health.events import REACHABLE, UNREACHABLE
 from makoredis.health.reports import EVENTS_MAX, HISTORY_SECONDS, SAMPLE_SECONDS, Event, Report, Sample
 
 SAME_EVENT_SECONDS = 10.0
@@ -39,8 +40,9 @@ class History:
 
 
 def charts(histories: Mapping[int, History], up: Collection[int], since: int) -> dict[str, Any]:
-    """Columns with one value per time; None where nothing was measured, or where a node's share is unknown.
+    """Columns with one value per time; None where nothing was measured.
 
+    `missing` names the nodes that were running at each time, but whose share is lost. The sums there are partial.
     The newest interval is left out until all nodes that are `up` have reported it: its sums would be too low.
     """
     latest = [histories[node].latest for node in up]
@@ -48,10 +50,12 @@ def charts(histories: Mapping[int, History], up: Collection[int], since: int) ->
     start = min((at for history in histories.values() for at in history.samples), default=end)
     start = max(start, since - since % SAMPLE_SECONDS, end - HISTORY_SECONDS)
     times = range(start, end + 1, SAMPLE_SECONDS)
-    rows = [_complete_row(histories, at) for at in times]
+    by_node = [{node: each.samples[at] for node, each in histories.items() if at in each.samples} for at in times]
+    rows = [list(samples.values()) for samples in by_node]
     percentiles = [_percentiles_ms(row) for row in rows]
     return {
         "time": list(times),
+        "missing": [sorted({peer for each in row.values() for peer in each.peers} - row.keys()) for row in by_node],
         "commands": [round(sum(each.commands_per_second for each in row), 1) if row else None for row in rows],
         "retries": [round(sum(each.retries_per_second for each in row), 1) if row else None for row in rows],
         "p50_ms": [p50 for p50, _ in percentiles],
@@ -62,13 +66,6 @@ def charts(histories: Mapping[int, History], up: Collection[int], since: int) ->
             for node, history in sorted(histories.items())
         },
     }
-
-
-def _complete_row(histories: Mapping[int, History], at: int) -> list[Sample]:
-    """Returns the samples of one time, or none if a node that was running then has died with its own."""
-    samples = {node: history.samples[at] for node, history in histories.items() if at in history.samples}
-    is_complete = all(peer in samples for sample in samples.values() for peer in sample.peers)
-    return list(samples.values()) if is_complete else []
 
 
 def _percentiles_ms(samples: list[Sample]) -> tuple[float | None, float | None]:
@@ -93,6 +90,8 @@ def recent_events(histories: Mapping[int, History]) -> list[dict[str, Any]]:
         if last is None or at - last["time"] > window or (node in last["nodes"] and kind != "election"):
             last = last_by_text[text] = {"time": at, "kind": kind, "text": text, "nodes": []}
             merged.append(last)
+        if text.endswith(REACHABLE):  # the node's next absence is a new event, however soon that begins
+            last_by_text.pop(text.removesuffix(REACHABLE) + UNREACHABLE, None)
         last["nodes"] = sorted({*last["nodes"], node})
     counts: Counter[str] = Counter()
     shown = []

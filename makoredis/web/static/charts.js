@@ -17,10 +17,14 @@ const CHARTS = [
   { title: "Cross-shard retries", note: "per second", unit: format.rate, lines: () => ({ retries: "all nodes" }) },
 ];
 
+const memoryNames = columns => columns.filter(name => name.startsWith(MEMORY));
+
 function memoryLines(columns) {
-  const names = columns.filter(name => name.startsWith(MEMORY));
-  return Object.fromEntries(names.map(name => [name, "node " + name.slice(MEMORY.length)]));
+  return Object.fromEntries(memoryNames(columns).map(name => [name, "node " + name.slice(MEMORY.length)]));
 }
+
+/** The number of nodes that a sample was made of. */
+const nodeCount = row => memoryNames(Object.keys(row)).length;
 
 export class Charts {
   #rows = new Map();
@@ -48,15 +52,21 @@ export class Charts {
     return this.#rows.get(this.end)?.[column];
   }
 
-  /** Adds the server's columns; samples of the same time are replaced. */
-  add({ time, memory_bytes, ...columns }) {
+  /** The nodes whose share some sample lacks. */
+  get missingNodes() {
+    return [...new Set([...this.#rows.values()].flatMap(row => row.missing))].sort((a, b) => a - b);
+  }
+
+  /** Adds the server's columns. A server that has restarted or hung knows less than the page, so the fuller sample stays. */
+  add({ time, memory_bytes, ...columns }, now) {
     for (const [node, values] of Object.entries(memory_bytes)) columns[MEMORY + node] = values;
-    this.#columns = Object.keys(columns);
     time.forEach((at, index) => {
-      this.#rows.set(at, Object.fromEntries(this.#columns.map(name => [name, columns[name][index]])));
+      const fresh = Object.entries(columns).map(([name, values]) => [name, values[index]]).filter(([, value]) => value != null);
+      const row = Object.fromEntries(fresh), old = this.#rows.get(at) ?? {};
+      if (nodeCount(row) >= nodeCount(old)) this.#rows.set(at, row);
     });
-    const end = time.at(-1) ?? this.end;
-    for (const at of this.#rows.keys()) if (at < end - HOUR || at > end) this.#rows.delete(at);
+    for (const at of this.#rows.keys()) if (at < now - HOUR || at > now + WINDOW_MIN) this.#rows.delete(at);
+    this.#columns = [...new Set([...this.#rows.values()].flatMap(Object.keys))].sort();
     const times = [...this.#rows.keys()].sort((a, b) => a - b);
     for (const panel of this.#panels) this.#draw(panel, times);
   }
@@ -66,14 +76,14 @@ export class Charts {
     const data = [times, ...names.map(name => times.map(at => this.#rows.get(at)[name] ?? null))];
     if (panel.names !== names.join()) {
       panel.plot?.destroy();
-      panel.plot = new uPlot(options(panel, Object.values(lines)), data, panel.box);
+      panel.plot = new uPlot(options(panel, Object.values(lines), at => this.#rows.get(at)?.missing.length), data, panel.box);
       panel.names = names.join();
     }
     panel.plot.setData(data);
   }
 }
 
-function options({ box, unit, steps }, labels) {
+function options({ box, unit, steps }, labels, isPartial) {
   const colour = name => () => getComputedStyle(box).getPropertyValue(name);
   const line = { stroke: colour("--line"), width: 1 };
   const axis = { stroke: colour("--muted"), font: "11px system-ui, sans-serif", grid: line, ticks: { ...line, size: 4 } };
@@ -84,6 +94,7 @@ function options({ box, unit, steps }, labels) {
     width: box.clientWidth,
     height: HEIGHT,
     padding: [10, 22, 0, 0],
+    hooks: { drawClear: [plot => shade(plot, isPartial, colour("--line")())] },
     cursor: { y: false, drag: { x: false }, sync: { key: "console" } },
     scales: {
       x: { range: (plot, low, high) => [Math.min(low, plot.data[0].at(-1) - WINDOW_MIN), plot.data[0].at(-1)] },
@@ -105,6 +116,16 @@ function options({ box, unit, steps }, labels) {
       })),
     ],
   };
+}
+
+/** Paints the background of each partial sample. */
+function shade(plot, isPartial, colour) {
+  const times = plot.data[0], x = at => plot.valToPos(at, "x", true);
+  plot.ctx.fillStyle = colour;
+  times.forEach((at, index) => {
+    const left = x(times[index - 1] ?? at);
+    if (isPartial(at)) plot.ctx.fillRect(left, plot.bbox.top, x(at) - left, plot.bbox.height);
+  });
 }
 
 /** Samples between two gaps, which a line would not show. */

@@ -7,7 +7,6 @@ const POLL_MS = 1500;
 const TIMEOUT_MS = 6000;
 const OVERLAP_SECONDS = 30;
 const SLOTS = 16384;
-const SLOW_COMMANDS_MAX = 8;
 
 const byId = id => document.getElementById(id);
 const sum = values => values.reduce((total, value) => total + value, 0);
@@ -196,23 +195,22 @@ function showEvents(events) {
   const rows = events.map(({ time, kind, text, nodes }) => element("tr", { title: `seen by node ${nodes.join(", ")}` },
     element("td", { className: "muted" }, format.moment(time)),
     element("td", {}, badge(kind, kind)),
-    element("td", {}, text)));
+    element("td", {}, text, kind === "link" && element("span", { className: "muted" }, ` from node ${nodes.join(", ")}`))));
   update(byId("events"), element("tbody", {}, ...rows));
 }
 
-function showSlowCommands(nodes) {
-  const commands = nodes.flatMap(({ id, vitals }) => (vitals?.slow_commands ?? []).map(each => ({ ...each, id })));
-  const rows = commands.sort((a, b) => b.duration_us - a.duration_us).slice(0, SLOW_COMMANDS_MAX).map(each => element("tr", {},
+function showSlowCommands(commands) {
+  const rows = commands.map(each => element("tr", {},
     element("td", { className: "muted" }, format.moment(each.at)),
     element("td", {}, each.name),
-    element("td", {}, `node ${each.id}`),
+    element("td", {}, `node ${each.node}`),
     element("td", { className: "number" }, format.milliseconds(each.duration_us / 1000))));
   const none = element("tr", {}, element("td", { className: "muted" }, "none in the slow log"));
   update(byId("slow"), element("tbody", {}, ...(rows.length ? rows : [none])));
 }
 
-/** By node, the address of each other console that this page has learned of. */
-const consoles = new Map();
+/** These are the other nodes with a console that were up at the last refresh. */
+let consoles = [];
 
 function show(state) {
   const main = document.querySelector("main"), zones = byZone(state.nodes);
@@ -224,19 +222,21 @@ function show(state) {
   showText("viewpoint", `as seen from node ${state.node} at ${format.clock(state.time)}`);
   showVerdict(state.verdict, state.verdict, ...state.reasons.map((reason, at) => reasonItem(reason, state.advice[at])));
   showText("upgrade", state.upgrade_reminder);
-  for (const { id, console } of state.nodes) if (console && id !== state.node) consoles.set(id, console);
-  charts.add(state.charts);
+  consoles = state.nodes.filter(node => node.console && node.health === "up" && node.id !== state.node);
+  charts.add(state.charts, state.time);
+  const missing = charts.missingNodes.join(", ");
+  showText("partial", missing && `shaded times are partial: they lack the share of node ${missing}`);
   showTotals(state);
   showNodes(zones);
   showShards(state.shards, zones.flatMap(([, nodes]) => nodes));
-  showSlowCommands(state.nodes);
+  showSlowCommands(state.slow_commands);
   showEvents(state.events);
 }
 
 function showSilence(reason) {
   document.querySelector("main").className = "stale";
   document.title = `no connection · ${byId("cluster").textContent}`;
-  const links = [...consoles].flatMap(([id, address]) => [" ", element("a", { href: `${location.protocol}//${address}/` }, `node ${id}`)]);
+  const links = consoles.flatMap(({ id, console: address }) => [" ", element("a", { href: `${location.protocol}//${address}/` }, `node ${id}`)]);
   const advice = links.length ? ["Open the console of another node:", ...links] : ["Run ", element("code", {}, "makoctl health"), " at another node."];
   showVerdict("neutral", "no connection", reasonItem(reason), element("li", { className: "advice" }, "The cluster may be fine. ", ...advice));
 }

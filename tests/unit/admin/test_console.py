@@ -180,8 +180,8 @@ MOVED = {"slots": [(0, 9, 2), (10, 99, 1), (100, 16383, 2)]}
 )
 def test_events(changes: list[dict[str, object]], texts: list[str]) -> None:
     observer = Observer(1)
-    observer.observe(STEADY)
-    assert [text for change in changes for _, text in observer.observe(replace(STEADY, **change))] == texts
+    observer.observe(STEADY, 0)
+    assert [text for change in changes for _, text in observer.observe(replace(STEADY, **change), 0)] == texts
 
 
 @pytest.mark.parametrize(
@@ -199,14 +199,14 @@ def test_leaders_report_replica_moves(change: dict[str, object], text: str) -> N
     steady = replace(STEADY, leaders={0: (1, 1), 1: (1, 1)}, wanted={1: {1, 2, 3}}, voters={1: {1, 2, 3}})
     for node, texts in ((1, [text]), (2, [])):
         observer = Observer(node)
-        observer.observe(steady)
-        assert [found for _, found in observer.observe(replace(steady, **change))] == texts
+        observer.observe(steady, 0)
+        assert [found for _, found in observer.observe(replace(steady, **change), 0)] == texts
 
 
 def test_what_a_starting_node_replays_is_no_event() -> None:
     observer, quiet = Observer(1), replace(STEADY, flushes={})
     past = replace(quiet, is_current=False, leaders={}, members=frozenset({1}), connected=frozenset(), **MOVED)
-    assert [observer.observe(each) for each in (past, quiet, quiet, quiet)] == [[]] * 4
+    assert [observer.observe(each, 0) for each in (past, quiet, quiet, quiet)] == [[]] * 4
 
 
 def history(*records: Sample | Event) -> History:
@@ -228,12 +228,14 @@ def test_charts_add_up_the_nodes() -> None:
     assert charts(histories, [1], 112)["time"] == [110, 115]
 
 
-def test_charts_have_a_gap_where_a_running_node_has_left_no_sample() -> None:
+def test_charts_are_partial_where_a_running_node_has_left_no_sample() -> None:
     beside = Sample(100, 1.0, 0.0, {10: 1}, 7, 0, peers=(2,))
     histories = {1: history(beside, changed(beside, at=105), changed(beside, at=110, peers=()))}
-    assert charts(histories, [1], 0)["commands"] == [None, None, 1]
+    assert charts(histories, [1], 0)["commands"] == [1, 1, 1]
+    assert charts(histories, [1], 0)["missing"] == [[2], [2], []]
     histories[2] = history(changed(beside, commands_per_second=100.0, peers=(1,)))
-    assert charts(histories, [1], 0)["commands"] == [101, None, 1]
+    assert charts(histories, [1], 0)["commands"] == [101, 1, 1]
+    assert charts(histories, [1], 0)["missing"] == [[], [2], []]
 
 
 def test_history_is_bounded() -> None:
@@ -253,3 +255,17 @@ def test_an_event_that_several_nodes_observe_is_shown_once() -> None:
     }
     shown = [(event["time"], event["text"], event["nodes"]) for event in recent_events(histories)]
     assert shown == [(99, "lost", [2]), (5, "lost", [1]), (3, "won", [1, 2]), (1, "lost", [1, 2])]
+
+
+def test_a_node_that_wakes_blames_no_peer_but_notices_a_real_death() -> None:
+    observer, alone = Observer(1), replace(STEADY, connected=frozenset())
+    observer.observe(STEADY, 0)
+    assert [observer.observe(each, at) for each, at in ((alone, 20), (alone, 21), (STEADY, 22))] == [[], [], []]
+    found = [text for at in range(23, 27) for _, text in observer.observe(alone, at)]
+    assert found == [f"node {node} became unreachable" for node in sorted(STEADY.connected)] != []
+
+
+def test_a_death_soon_after_a_short_absence_is_an_event_of_its_own() -> None:
+    gone, back = "node 2 became unreachable", "node 2 became reachable"
+    histories = {1: history(Event(8, "link", gone)), 3: history(Event(1, "link", gone), Event(2, "link", back))}
+    assert [(event["time"], event["text"]) for event in recent_events(histories)] == [(8, gone), (2, back), (1, gone)]

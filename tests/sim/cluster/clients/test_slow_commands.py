@@ -1,12 +1,11 @@
 """The node that executes a slow command names it and its client, whichever node the client uses."""
 
 from itertools import product
-from types import SimpleNamespace
 
 import pytest
 
 from makoredis.health import probe
-from makoredis.health.verdict import _slow_commands
+from makoredis.health.slow_commands import SlowCommandHistory
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import World
 
@@ -53,9 +52,13 @@ def test_the_console_shows_it_once_at_the_node_that_executed_it(monkeypatch):
     monkeypatch.setattr("makoredis.server.stats.slowlog.SLOWEST_MAX", 100)
     world, leader, follower = logging_everything(1)
     world.ask(follower.id, SORT)
-    states = {each.id: SimpleNamespace(vitals=probe.vitals(each.server, None, 0.0)) for each in world.up()}
-    shown = [(node, each["name"]) for node, state in states.items() for each in _slow_commands(state.vitals, states)]
-    assert [node for node, name in shown if name == "SORT"] == [leader.id]
+    monkeypatch.setattr("makoredis.health.slow_commands.SLOWEST_MAX", 100)
+    history, now = SlowCommandHistory(), leader.server.clock.now
+    for each in world.up():
+        history.add(each.id, probe.vitals(each.server, None, 0.0).slow_commands, 0)
+    history.add(leader.id, [], now + 1)  # it has restarted
+    assert [each["node"] for each in history.slowest(now) if each["name"] == "SORT"] == [leader.id]
+    assert history.slowest(now + 3600) == []
 
 
 def test_a_long_step_of_expiry_is_the_latency_event_of_redis(monkeypatch):
