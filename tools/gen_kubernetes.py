@@ -6,7 +6,7 @@ import subprocess
 from tools.server_command import ROOT
 
 CHART = ROOT / "conf/helm/makoredis"
-_VALUES = "serviceName=redis,archive.place=s3://bucket/prod"
+_VALUES = "serviceName=redis,selectorLabels.app=makoredis,archive.place=s3://bucket/prod"
 _NODES = """\
 # A cluster in Kubernetes, each node with a disk of its own. Build and push the image first (Dockerfile), then put its
 # name, the size of the disks and two secrets below, each from `openssl rand -hex 32`. No pod starts while one is empty.
@@ -21,6 +21,15 @@ _NODES = """\
 #
 # That includes the Secrets and `replicas`. Do not use `kubectl scale`: the next `kubectl apply` would take the added
 # pods away at once. docs/production.md, "Kubernetes", has the rest.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: makoredis
+stringData:
+  # The clients' password. `makoctl` in a pod logs in with it.
+  password: ""
+  # The secret that nodes prove to each other.
+  masterauth: ""
 """
 _ARCHIVE = """\
 # Continuous backup of the cluster in kubernetes.yml (docs/backup.md). Put the image, the bucket and the secrets below;
@@ -28,21 +37,28 @@ _ARCHIVE = """\
 #
 #   kubectl apply -f conf/deploy/kubernetes-archive.yml
 #   kubectl exec deploy/makoredis-archive -- makoctl archive-status --key-file /secret/key s3://bucket/prod
+apiVersion: v1
+kind: Secret
+metadata:
+  name: makoredis-archive
+stringData:
+  # Keep a copy of the key outside this cluster: a restore needs it.
+  key: ""
 """
 MANIFESTS = {
-    ROOT / "conf/deploy/kubernetes.yml": (_NODES, ("secrets", "configuration", "services", "statefulset", "budget")),
-    ROOT / "conf/deploy/kubernetes-archive.yml": (_ARCHIVE, ("archive-key", "archive")),
+    ROOT / "conf/deploy/kubernetes.yml": (_NODES, ("configuration", "services", "statefulset", "budget")),
+    ROOT / "conf/deploy/kubernetes-archive.yml": (_ARCHIVE, ("archive",)),
 }
-"""Each manifest has its header and its templates."""
+"""Each manifest has its header, with the Secret that the user fills in, and its templates."""
 
 
 def manifest(header: str, templates: tuple[str, ...]) -> str:
-    """Renders templates, without the generated secrets and the lines that only concern Helm."""
+    """Renders templates, without the lines that only concern Helm."""
     only = [f"--show-only=templates/{name}.yaml" for name in templates]
     command = ["helm", "template", "makoredis", str(CHART), "--set", _VALUES, *only]
     text = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
-    text = re.sub(r"(?m)^# Source: .*\n|^( +# .*\n)? +annotations: \{(helm\.sh|makoredis)/.*\n|^\n", "", text)
-    return header + re.sub('"[0-9a-f]{64}"', '""', text).removeprefix("---\n")
+    text = re.sub(r'(?m)^# Source: .*\n|^( +# .*\n)? +annotations: \{"makoredis/.*\n|^\n', "", text)
+    return header + text
 
 
 if __name__ == "__main__":

@@ -31,13 +31,28 @@ spec:
     matchLabels: {app: makoredis-archive}
   template:
     metadata:
-      labels: {app: makoredis-archive}
+      labels: {"app":"makoredis-archive"}
     spec:
+      securityContext:
+        fsGroup: 999
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 999
+        runAsNonRoot: true
+        runAsUser: 999
+        seccompProfile:
+          type: RuntimeDefault
+      automountServiceAccountToken: false
+      # Kubernetes would name variables after the services, such as MAKOREDIS_PORT.
       enableServiceLinks: false
-      securityContext: {runAsUser: 999, runAsGroup: 999, fsGroup: 999}
       containers:
         - name: archive
           image: makoredis
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           command: [makoctl]
           args:
             - --host=redis
@@ -52,17 +67,20 @@ spec:
                 secretKeyRef: {name: makoredis, key: password}
             - name: AWS_ACCESS_KEY_ID
               valueFrom:
-                secretKeyRef: {name: makoredis-archive-s3, key: AWS_ACCESS_KEY_ID}
+                secretKeyRef: {name: makoredis-archive-s3, key: AWS_ACCESS_KEY_ID, optional: true}
             - name: AWS_SECRET_ACCESS_KEY
               valueFrom:
-                secretKeyRef: {name: makoredis-archive-s3, key: AWS_SECRET_ACCESS_KEY}
+                secretKeyRef: {name: makoredis-archive-s3, key: AWS_SECRET_ACCESS_KEY, optional: true}
             - {name: AWS_DEFAULT_REGION, value: "us-east-1"}
+            - {name: XDG_STATE_HOME, value: /tmp}
           resources:
             requests: {cpu: 250m, memory: 512Mi}
             limits: {memory: 1Gi}
           volumeMounts:
+            - {name: tmp, mountPath: /tmp}
             - {name: secret, mountPath: /secret, readOnly: true}
       volumes:
+        - {name: tmp, emptyDir: {}}
         - name: secret
           secret:
             secretName: makoredis-archive

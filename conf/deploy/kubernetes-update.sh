@@ -1,5 +1,6 @@
 #!/bin/sh
 # Restarts the outdated pods of kubernetes.yml or of a Helm release: kubernetes-update.sh [-f MANIFEST | -r RELEASE] [NAMESPACE]
+# RELEASE is the StatefulSet's name, which for a chart's dependency is longer than the release's.
 #
 # With -f it applies the manifest first, unless that would take more than one pod away, or leave fewer than three.
 # A lower `replicas` takes effect last, when all pods are up to date and ready.
@@ -34,6 +35,7 @@ of_statefulset() {
 }
 
 running=$(of_statefulset '{.spec.replicas}')
+selector=$(of_statefulset '{.spec.selector.matchLabels}' | tr -d '{}"' | tr : =)
 wanted=$running
 if [ -n "$manifest" ]; then
     wanted=$(kubectl -n "$namespace" apply -f "$manifest" --dry-run=server \
@@ -84,7 +86,7 @@ restart_outdated() {
 $state
 END
         if [ "$observed" = "$generation" ]; then
-            pods=$(kubectl -n "$namespace" get pods -l "app=$release" -o 'jsonpath={range .items[*]}{.metadata.name},{.metadata.uid},{.metadata.labels.controller-revision-hash},{.status.conditions[?(@.type=="Ready")].status},{.metadata.deletionTimestamp}{"\n"}{end}')
+            pods=$(kubectl -n "$namespace" get pods -l "$selector" -o 'jsonpath={range .items[*]}{.metadata.name},{.metadata.uid},{.metadata.labels.controller-revision-hash},{.status.conditions[?(@.type=="Ready")].status},{.metadata.deletionTimestamp}{"\n"}{end}')
             # The budget does not count a pod that a lower `replicas` takes away.
             surplus=$(($(echo "$pods" | wc -w) > replicas))
             done=0 unready=
@@ -114,6 +116,6 @@ restart_outdated
 if [ "$wanted" -lt "$running" ]; then
     kubectl -n "$namespace" apply -f "$manifest"
     restart_outdated
-    echo "makoredis-$wanted is gone; change nothing else until \`makoctl health\` says that its replicas are rebuilt"
+    echo "$release-$wanted is gone; change nothing else until \`makoctl health\` says that its replicas are rebuilt"
 fi
 echo "all pods are up to date and ready"

@@ -45,7 +45,7 @@ kind: Service
 metadata:
   name: redis
 spec:
-  selector: {app: makoredis}
+  selector: {"app":"makoredis"}
   ports:
     - {name: redis, port: 6379, targetPort: 6380}
 ---
@@ -57,7 +57,7 @@ metadata:
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {app: makoredis}
+  selector: {"app":"makoredis"}
   ports:
     - {name: redis, port: 6380}
     - {name: peers, port: 16380}
@@ -76,30 +76,45 @@ spec:
   updateStrategy: {type: OnDelete}
   minReadySeconds: 10
   selector:
-    matchLabels: {app: makoredis}
+    matchLabels: {"app":"makoredis"}
   template:
     metadata:
-      labels: {app: makoredis}
+      labels: {"app":"makoredis"}
     spec:
+      securityContext:
+        fsGroup: 999
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 999
+        runAsNonRoot: true
+        runAsUser: 999
+        seccompProfile:
+          type: RuntimeDefault
+      automountServiceAccountToken: false
+      # Kubernetes would name variables after the services, such as MAKOREDIS_PORT.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 30
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
-                matchLabels: {app: makoredis}
+                matchLabels: {"app":"makoredis"}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           # DoNotSchedule is stricter, but starts no pod on machines without a zone label.
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
-            matchLabels: {app: makoredis}
-      # Kubernetes would name variables after the services, such as MAKOREDIS_PORT.
-      enableServiceLinks: false
-      securityContext: {runAsUser: 999, runAsGroup: 999, fsGroup: 999}
+            matchLabels: {"app":"makoredis"}
       containers:
         - name: makoredis
           image: makoredis
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           args:
             - --config=/conf/makoredis.yml
             - --dir=/data
@@ -148,7 +163,9 @@ spec:
           volumeMounts:
             - {name: conf, mountPath: /conf, readOnly: true}
             - {name: data, mountPath: /data}
+            - {name: tmp, mountPath: /tmp}
       volumes:
+        - {name: tmp, emptyDir: {}}
         - name: conf
           projected:
             sources:
@@ -174,4 +191,4 @@ spec:
   # Otherwise no pod could be evicted while two are not ready, and a repaired template would never arrive.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
-    matchLabels: {app: makoredis}
+    matchLabels: {"app":"makoredis"}

@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 from base64 import b64decode
@@ -15,6 +16,8 @@ from tests.cluster.deployment.namespace import NEEDS_KUBERNETES
 from tests.cluster.deployment.test_deployments import DEPLOY, _hosts, _start
 from tests.cluster.operations.test_health import _get
 from tests.cluster.processes import WAIT_SECONDS, Commands, wait_for
+from tests.cluster.release import LAST_RELEASE
+from tests.cluster.upgrades.test_release import sources_of
 from tests.small_s3 import SmallS3
 from tools.gen_kubernetes import CHART, MANIFESTS, manifest
 from tools.ports import free_ports
@@ -24,6 +27,16 @@ RELEASE = "shop"
 EVERYTHING = "tls.enabled=true,sentinel.enabled=true,sentinel.masterName=mymaster,archive.place=s3://bucket/prod"
 MONITORED = "prometheus.podMonitor=true,prometheus.rules=true,prometheus.labels.release=main"
 NAMED = "auth.existingSecret=own,tls.existingSecret=own,archive.existingSecret=own"
+COMMON = (
+    "commonLabels.team=a,podLabels.tier=b,podAnnotations.note=c,priorityClassName=high,imagePullPolicy=Always,"
+    "serviceAccount.create=true,serviceAccount.annotations.role=d,service.type=LoadBalancer,service.annotations.e=f,"
+    "networkPolicy.enabled=true,networkPolicy.monitoring[0].podSelector.matchLabels.app=prometheus,"
+    "extraEnv[0].name=G,extraEnv[0].value=h,extraEnvFrom[0].secretRef.name=i,extraVolumes[0].name=j,"
+    "extraVolumes[0].secret.secretName=j,extraVolumeMounts[0].name=j,extraVolumeMounts[0].mountPath=/j,"
+    "extraContainers[0].name=k,extraContainers[0].image=k,extraInitContainers[0].name=l,extraInitContainers[0].image=l,"
+    "affinity.podAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].topologyKey=rack,"
+    "podSecurityContext.runAsUser=null,podSecurityContext.fsGroup=2000"
+)
 
 
 def helm(*words, space=None, fails=False):
@@ -33,8 +46,10 @@ def helm(*words, space=None, fails=False):
     return done.stderr if fails else done.stdout
 
 
-def rendered(values):
-    objects = yaml.safe_load_all(helm("template", RELEASE, CHART, "--set", values))
+def rendered(values, space=None, chart=CHART):
+    """Only a rendering that asks the server of a `space` has generated Secrets."""
+    words = ("--set", values, *["--dry-run=server"] * bool(space))
+    objects = yaml.safe_load_all(helm("template", RELEASE, chart, *words, space=space))
     return {(each["kind"], each["metadata"]["name"]): each for each in objects if each}
 
 
@@ -83,11 +98,92 @@ def test_the_schema_refuses_a_wrong_value(value):
 
 
 def test_named_secrets_are_the_only_ones_with_credentials():
-    objects = rendered(f"{EVERYTHING},{NAMED}")
+    objects = rendered(f"{EVERYTHING},{NAMED},{COMMON}")
     assert [list(each["stringData"]) for (kind, _), each in objects.items() if kind == "Secret"] == [["makoredis.yml"]]
     validator = pytest.importorskip("kubernetes_validate.utils")
     for each in objects.values():
         validator.validate(each, validator.latest_version(), strict=True)
+
+
+def test_a_rendering_without_a_server_generates_no_secret():
+    objects = rendered(EVERYTHING)
+    assert {name for kind, name in objects if kind == "Secret"} == {"shop-configuration", "shop-archive-s3"}
+    assert helm("template", RELEASE, CHART, "--set", EVERYTHING).count("so it generates none") == 3
+
+
+def test_common_values_reach_their_objects():
+    objects = rendered(f"{EVERYTHING},{COMMON}")
+    assert all(each["metadata"]["labels"]["team"] == "a" for (kind, _), each in objects.items() if kind != "ConfigMap")
+    assert objects["Service", "shop-clients"]["spec"]["type"] == "LoadBalancer"
+    assert objects["ServiceAccount", RELEASE]["metadata"]["annotations"] == {"role": "d"}
+    pods = [objects[key]["spec"]["template"] for key in (("StatefulSet", RELEASE), ("Deployment", "shop-archive"))]
+    for metadata, spec in ((pod["metadata"], pod["spec"]) for pod in pods):
+        assert (metadata["labels"]["tier"], metadata["annotations"]["note"]) == ("b", "c")
+        assert (spec["serviceAccountName"], spec["priorityClassName"]) == (RELEASE, "high")
+        assert spec["securityContext"]["fsGroup"] == 2000 and "runAsUser" not in spec["securityContext"]
+        assert {"name": "G", "value": "h"} in spec["containers"][0]["env"]
+        mounted = {each["name"] for each in spec["containers"][0]["volumeMounts"]}
+        assert "j" in mounted and mounted - {"data"} == {each["name"] for each in spec["volumes"]}
+    assert pods[0]["spec"]["affinity"].keys() == {"podAffinity", "podAntiAffinity"}
+    assert [each["name"] for each in pods[0]["spec"]["initContainers"] + pods[0]["spec"]["containers"][1:]] == [*"lk"]
+
+
+def parent_of(chart, folder, *entries):
+    """Writes an application's chart that depends on a chart, once for each entry."""
+    shutil.copytree(chart, folder / "charts/makoredis")
+    listed = [{"name": "makoredis", "version": "*", **entry} for entry in entries]
+    own = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": listed}
+    (folder / "Chart.yaml").write_text(yaml.safe_dump(own))
+    return folder
+
+
+def test_each_alias_of_a_dependency_is_a_cluster_that_selects_only_its_own_pods(tmp_path):
+    entries = [{"alias": alias, "condition": f"{alias}.enabled"} for alias in ("cache", "job_Queue", "unused")]
+    objects = rendered("cache.enabled=true,unused.enabled=false", chart=parent_of(CHART, tmp_path, *entries))
+    names = {name for kind, name in objects if kind == "StatefulSet"}
+    assert names == {"shop-cache", "shop-job-queue"} and all(name != RELEASE for _, name in objects)
+    pods = {name: objects["StatefulSet", name]["spec"]["template"]["metadata"]["labels"] for name in names}
+    assert not any("app" in labels for labels in pods.values())
+    for name in names:
+        selector = objects["Service", f"{name}-clients"]["spec"]["selector"]
+        assert [each for each in names if selector.items() <= pods[each].items()] == [name]
+
+
+def test_a_restricted_namespace_admits_all_pods(space):
+    space.plane.kubectl("label", "namespace", space.name, "pod-security.kubernetes.io/enforce=restricted")
+    helm("install", RELEASE, CHART, "--set", EVERYTHING, space=space)
+    wait_for(lambda: len(space.pods()) == 3, "the nodes' pods are admitted")
+    archiver = json.loads(space.kubectl("get", "deployment", "shop-archive", "-o", "jsonpath={.spec.template}"))
+    archiver["metadata"]["name"] = "archiver"
+    assert space.plane.request("POST", f"/api/v1/namespaces/{space.name}/pods", archiver)
+
+
+@pytest.mark.parametrize(
+    "reuse", ["--reuse-values", pytest.param("--reset-then-reuse-values", marks=pytest.mark.release)]
+)
+def test_an_upgrade_from_the_last_release_keeps_the_volumes_and_the_secrets(space, tmp_path_factory, reuse):
+    def kept():
+        found = json.loads(space.kubectl("get", "statefulsets,pvc,pods", "-o", "json"))["items"]
+        return secrets_of(space), {each["metadata"]["uid"] for each in found}
+
+    old = sources_of(LAST_RELEASE, tmp_path_factory) / "conf/helm/makoredis"
+    helm("install", RELEASE, old, "--set", EVERYTHING, space=space)
+    space.run_all(3)
+    before = kept()
+    helm("upgrade", RELEASE, CHART, reuse, "--set", "image=new", space=space)
+    assert kept() == before
+    selector = json.loads(space.kubectl("get", "service", "shop-clients", "-o", "jsonpath={.spec.selector}"))
+    selected = space.kubectl("get", "pods", "-o", "name", "-l", ",".join(map("=".join, selector.items())))
+    assert len(selected.split()) == 3, "the old pods serve until they are restarted"
+    assert space.kubectl("get", "sts", RELEASE, "-o", "jsonpath={.spec.template.spec.securityContext.fsGroup}") == "999"
+
+
+def test_a_cluster_with_the_releases_name_is_not_replaced_by_one_with_another(space, tmp_path):
+    parent = parent_of(CHART, tmp_path / "parent", {})
+    helm("install", RELEASE, parent, "--set", f"makoredis.fullnameOverride={RELEASE}", space=space)
+    assert "set fullnameOverride to shop" in helm("upgrade", RELEASE, parent, "--reset-values", space=space, fails=True)
+    renamed = ("upgrade", RELEASE, CHART, "--reset-values", "--set", "fullnameOverride=other")
+    assert "set fullnameOverride to shop" in helm(*renamed, space=space, fails=True)
 
 
 def define_prometheus_objects(plane):
@@ -197,13 +293,13 @@ def start(objects, places, pods, ports, chosen):
 
 
 @pytest.mark.release
-def test_tls_is_turned_on_in_a_running_cluster(tmp_path):
+def test_tls_is_turned_on_in_a_running_cluster(tmp_path, space):
     steps = ["tls.enabled=false", "tls.enabled=true,parameters.tls-cluster=optional", "tls.enabled=true"]
-    kept = rendered(steps[-1])
+    kept = rendered(steps[-1], space)
     with Commands(tmp_path) as commands:
         pods = _hosts(commands, 3, kept["Secret", RELEASE]["stringData"]["password"])
         for values in steps:
-            objects = rendered(values) | {("Secret", f"{RELEASE}-tls"): kept["Secret", f"{RELEASE}-tls"]}
+            objects = rendered(values, space) | {("Secret", f"{RELEASE}-tls"): kept["Secret", f"{RELEASE}-tls"]}
             for key in ("password", "masterauth"):
                 objects["Secret", RELEASE]["stringData"][key] = kept["Secret", RELEASE]["stringData"][key]
             places = mount(objects, tmp_path)
@@ -214,8 +310,8 @@ def test_tls_is_turned_on_in_a_running_cluster(tmp_path):
             assert pods[0].client(**tls, ssl_check_hostname=False).incr("steps") == steps.index(values) + 1
 
 
-def test_the_pods_serve_with_tls_and_sentinel_and_the_archiver_runs(tmp_path):
-    objects = rendered(EVERYTHING)
+def test_the_pods_serve_with_tls_and_sentinel_and_the_archiver_runs(tmp_path, space):
+    objects = rendered(EVERYTHING, space)
     places, password = mount(objects, tmp_path), objects["Secret", RELEASE]["stringData"]["password"]
     (archiver,) = objects["Deployment", f"{RELEASE}-archive"]["spec"]["template"]["spec"]["containers"]
     tls = {"ssl": True, "ssl_ca_certs": f"{places['/tls/']}ca.crt"}

@@ -1,17 +1,41 @@
+{{/*
+Returns the name of the StatefulSet, with which the other objects' names begin. A dependency adds its name or alias,
+because its parent's objects have the release's name.
+*/}}
+{{- define "makoredis.name" -}}
+{{- $own := printf "%s-%s" .Release.Name (.Chart.Name | lower | replace "_" "-") -}}
+{{- .Values.fullnameOverride | default (ternary .Release.Name $own .Chart.IsRoot) -}}
+{{- end }}
+
+{{/* Returns the labels that select the nodes' pods. A StatefulSet that exists keeps its own, which cannot change. */}}
+{{- define "makoredis.selector" -}}
+{{- $name := include "makoredis.name" . -}}
+{{- $present := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "selector" "matchLabels" dict -}}
+{{- $new := dict "app.kubernetes.io/name" "makoredis" "app.kubernetes.io/instance" $name "app.kubernetes.io/component" "node" -}}
+{{- .Values.selectorLabels | default $present | default $new | toJson -}}
+{{- end }}
+
+{{/* Returns the field `labels` of an object's metadata, if it has any. */}}
+{{- define "makoredis.labels" -}}
+{{- with .Values.commonLabels }}
+  labels: {{ toJson . }}
+{{- end }}
+{{- end }}
+
 {{- define "makoredis.service" -}}
-{{ .Values.serviceName | default (printf "%s-clients" .Release.Name) }}
+{{ .Values.serviceName | default (printf "%s-clients" (include "makoredis.name" .)) }}
 {{- end }}
 
 {{- define "makoredis.authSecret" -}}
-{{ .Values.auth.existingSecret | default .Release.Name }}
+{{ .Values.auth.existingSecret | default (include "makoredis.name" .) }}
 {{- end }}
 
 {{- define "makoredis.tlsSecret" -}}
-{{ .Values.tls.existingSecret | default (printf "%s-tls" .Release.Name) }}
+{{ .Values.tls.existingSecret | default (printf "%s-tls" (include "makoredis.name" .)) }}
 {{- end }}
 
 {{- define "makoredis.archiveSecret" -}}
-{{ .Values.archive.existingSecret | default (printf "%s-archive" .Release.Name) }}
+{{ .Values.archive.existingSecret | default (printf "%s-archive" (include "makoredis.name" .)) }}
 {{- end }}
 
 {{/*
@@ -22,14 +46,28 @@ upgrade, rollback or uninstall changes it.
 annotations: {helm.sh/hook: "pre-install,pre-upgrade"}
 {{- end }}
 
-{{/* Returns some text if a Secret is missing. Fails if another Secret has its name, as a missing key shows. */}}
-{{- define "makoredis.isMissing" -}}
+{{/*
+Returns "missing" or "present" for a Secret, as the API server says. Fails if another Secret has its name, as a missing
+key shows.
+
+`helm template`, as Argo CD runs it, asks no server and finds no object, so the state is "unknown" there. A server's
+list of Secrets tells the two apart, because even an empty list has fields.
+*/}}
+{{- define "makoredis.stateOf" -}}
 {{- $present := lookup "v1" "Secret" .root.Release.Namespace .secret -}}
 {{- if not $present -}}
-missing
-{{- else if not (dig "data" .key "" $present) -}}
+{{- lookup "v1" "Secret" .root.Release.Namespace "" | empty | ternary "unknown" "missing" -}}
+{{- else if dig "data" .key "" $present -}}
+present
+{{- else -}}
 {{- fail (printf "the Secret %s exists, and has no key %s; give the release another name" .secret .key) -}}
 {{- end -}}
+{{- end }}
+
+{{/* Returns a comment in place of a Secret that may be in use. */}}
+{{- define "makoredis.notGenerated" -}}
+# This rendering cannot see whether the Secret {{ .secret }} is in use, so it generates none. Create it once, with
+# {{ .keys }}, or name your own in {{ .value }}.existingSecret. Pods wait for it.
 {{- end }}
 
 {{/* Returns the node's parameters as lines of YAML. */}}
@@ -50,9 +88,34 @@ missing
 {{- end }}
 {{- end }}
 
-{{/* Returns the fields that the pods of the nodes and of the archiver take from the values as they are. */}}
-{{- define "makoredis.placement" -}}
-{{- range $key, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" }}
-{{- if $value }}{{ dict $key $value | toYaml | nindent 6 }}{{ end }}
+{{/* Returns those of a dictionary's fields that are not empty, as lines of YAML with an indentation. */}}
+{{- define "makoredis.fields" -}}
+{{- range $key, $value := first . }}
+{{- if $value }}{{ dict $key $value | toYaml | nindent (last $) }}{{ end }}
 {{- end }}
+{{- end }}
+
+{{/* Returns the fields that the pods of the nodes and of the archiver share. */}}
+{{- define "makoredis.pod" -}}
+{{- $fields := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
+{{- $account := .Values.serviceAccount | default dict }}
+{{- $_ := set $fields "serviceAccountName" ($account.name | default (and $account.create (include "makoredis.name" .))) }}
+{{- /* `--reuse-values` of 0.10.0 has none of the newer values. */}}
+{{- $_ := set $fields "securityContext" (.Values.podSecurityContext | default (dict "runAsUser" 999 "runAsGroup" 999 "fsGroup" 999)) }}
+{{- include "makoredis.fields" (list $fields 6) }}
+      automountServiceAccountToken: false
+      # Kubernetes would name variables after the services, such as MAKOREDIS_PORT.
+      enableServiceLinks: false
+{{- end }}
+
+{{/* Returns the fields that their containers share. */}}
+{{- define "makoredis.container" -}}
+{{- $fields := merge (pick .Values "image" "imagePullPolicy" "securityContext") (dict "envFrom" .Values.extraEnvFrom) }}
+{{- include "makoredis.fields" (list $fields 10) }}
+{{- end }}
+
+{{/* Returns a pod's labels. Those that select it go first. */}}
+{{- define "makoredis.podLabels" -}}
+{{- $values := (first .).Values }}
+{{- merge dict (last .) ($values.podLabels | default dict) ($values.commonLabels | default dict) | toJson }}
 {{- end }}

@@ -1,11 +1,12 @@
 {{- if .Values.archive.place }}
-{{- $name := printf "%s-archive" .Release.Name }}
+{{- $name := printf "%s-archive" (include "makoredis.name" .) }}
 {{- $credentials := .Values.archive.existingSecret | default (printf "%s-s3" $name) }}
 {{- if not .Values.archive.existingSecret -}}
 apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $credentials }}
+  {{- include "makoredis.labels" . }}
 stringData:
   AWS_ACCESS_KEY_ID: {{ quote .Values.archive.accessKeyId }}
   AWS_SECRET_ACCESS_KEY: {{ quote .Values.archive.secretAccessKey }}
@@ -15,6 +16,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}
+  {{- include "makoredis.labels" . }}
 spec:
   # A second archiver would be refused.
   replicas: 1
@@ -23,16 +25,14 @@ spec:
     matchLabels: {app: {{ $name }}}
   template:
     metadata:
-      labels: {app: {{ $name }}}
+      labels: {{ include "makoredis.podLabels" (list . (dict "app" $name)) }}
       # The archiver reads its credentials when it starts, so each upgrade and rollback restarts it.
-      annotations: {makoredis/revision: {{ quote .Release.Revision }}}
+      annotations: {{ merge (dict "makoredis/revision" (toString .Release.Revision)) (.Values.podAnnotations | default dict) | toJson }}
     spec:
-      {{- include "makoredis.placement" . }}
-      enableServiceLinks: false
-      securityContext: {runAsUser: 999, runAsGroup: 999, fsGroup: 999}
+      {{- include "makoredis.pod" . }}
       containers:
         - name: archive
-          image: {{ .Values.image }}
+          {{- include "makoredis.container" . }}
           command: [makoctl]
           args:
             - --host={{ include "makoredis.service" . }}
@@ -52,21 +52,27 @@ spec:
             {{- range list "AWS_ACCESS_KEY_ID" "AWS_SECRET_ACCESS_KEY" }}
             - name: {{ . }}
               valueFrom:
-                secretKeyRef: {name: {{ $credentials }}, key: {{ . }}}
+                secretKeyRef: {name: {{ $credentials }}, key: {{ . }}, optional: true}
             {{- end }}
             - {name: AWS_DEFAULT_REGION, value: {{ quote .Values.archive.region }}}
             {{- with .Values.archive.endpoint }}
             - {name: AWS_ENDPOINT_URL, value: {{ quote . }}}
             {{- end }}
+            - {name: XDG_STATE_HOME, value: /tmp}
+            {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           resources:
             requests: {cpu: 250m, memory: 512Mi}
-            limits: {memory: 1Gi}
+            limits: {memory: {{ .Values.archive.memory | default "1Gi" }}}
           volumeMounts:
+            - {name: tmp, mountPath: /tmp}
             - {name: secret, mountPath: /secret, readOnly: true}
             {{- if .Values.tls.enabled }}
             - {name: tls, mountPath: /tls, readOnly: true}
             {{- end }}
+            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
+        - {name: tmp, emptyDir: {}}
+        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
         - name: secret
           secret:
             secretName: {{ include "makoredis.archiveSecret" . }}

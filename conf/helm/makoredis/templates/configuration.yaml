@@ -1,10 +1,12 @@
+{{- $name := include "makoredis.name" . -}}
 apiVersion: v1
 kind: Secret
 metadata:
-  name: {{ .Release.Name }}-configuration
+  name: {{ $name }}-configuration
+  {{- include "makoredis.labels" . }}
 stringData:
   makoredis.yml: |
-    cluster: {{ .Release.Name }}
+    cluster: {{ $name }}
     # One shard is the fastest on three pods. With more pods, add shards: `makoctl add-shard`, then `makoctl rebalance`.
     # A cluster that exists keeps the shards that it has.
     shards: {{ .Values.shards }}

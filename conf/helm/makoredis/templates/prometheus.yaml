@@ -1,26 +1,27 @@
+{{- $name := include "makoredis.name" . -}}
 {{- if .Values.prometheus.podMonitor }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: {{ .Release.Name }}
-  labels: {{ toJson .Values.prometheus.labels }}
+  name: {{ $name }}
+  labels: {{ merge dict .Values.prometheus.labels (.Values.commonLabels | default dict) | toJson }}
 spec:
   selector:
-    matchLabels: {app: {{ .Release.Name }}}
+    matchLabels: {{ include "makoredis.selector" . }}
   podMetricsEndpoints:
     - port: http
       # The rules need one job for each cluster, with "makoredis" in its name.
       relabelings:
-        - {targetLabel: job, replacement: makoredis/{{ .Release.Namespace }}/{{ .Release.Name }}}
+        - {targetLabel: job, replacement: makoredis/{{ .Release.Namespace }}/{{ $name }}}
 {{- end }}
 {{- if .Values.prometheus.rules }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: {{ .Release.Name }}
-  labels: {{ toJson .Values.prometheus.labels }}
+  name: {{ $name }}
+  labels: {{ merge dict .Values.prometheus.labels (.Values.commonLabels | default dict) | toJson }}
 spec:
   {{- .Files.Get "files/alerts.yml" | fromYaml | toYaml | nindent 2 }}
 {{- end }}

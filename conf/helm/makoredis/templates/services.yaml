@@ -1,13 +1,18 @@
-{{- if eq .Values.serviceName .Release.Name }}
-{{- fail "serviceName must differ from the release's name, which the nodes' own Service has" }}
+{{- $name := include "makoredis.name" . -}}
+{{- if eq .Values.serviceName $name }}
+{{- fail "serviceName must differ from the StatefulSet's name, which the nodes' own Service has" }}
 {{- end -}}
 # For clients: any node takes any command, so it does not matter whom they get.
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "makoredis.service" . }}
+  {{- include "makoredis.labels" . }}
+  {{- $service := .Values.service | default dict }}
+  {{- include "makoredis.fields" (list (pick $service "annotations") 2) }}
 spec:
-  selector: {app: {{ .Release.Name }}}
+  {{- include "makoredis.fields" (list (omit $service "annotations") 2) }}
+  selector: {{ include "makoredis.selector" . }}
   ports:
     - {name: redis, port: 6379, targetPort: 6380}
     {{- if .Values.sentinel.enabled }}
@@ -18,11 +23,12 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
+  {{- include "makoredis.labels" . }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {app: {{ .Release.Name }}}
+  selector: {{ include "makoredis.selector" . }}
   ports:
     - {name: redis, port: 6380}
     - {name: peers, port: 16380}

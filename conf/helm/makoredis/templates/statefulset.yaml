@@ -1,8 +1,18 @@
-{{- $name := .Release.Name -}}
+{{- $name := include "makoredis.name" . }}
+{{- if gt (len $name) 52 }}
+{{- fail (printf "Kubernetes creates no pods for a name as long as %s; set fullnameOverride to at most 52 characters" $name) }}
+{{- end }}
+{{- /* As a dependency, 0.10.0 had the release's name. Another name would delete that cluster, and found an empty one. */}}
+{{- $old := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
+{{- $isOld := and $old (eq (first $old.spec.template.spec.containers).name "makoredis") }}
+{{- if and $isOld (ne $name .Release.Name) (or .Chart.IsRoot (not .Values.fullnameOverride)) }}
+{{- fail (printf "the cluster %s exists; to keep its volumes and secrets, set fullnameOverride to %s (only a further dependency takes another one)" .Release.Name .Release.Name) }}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
+  {{- include "makoredis.labels" . }}
 spec:
   serviceName: {{ $name }}
   replicas: {{ .Values.replicas }}
@@ -12,19 +22,25 @@ spec:
   updateStrategy: {type: OnDelete}
   minReadySeconds: 10
   selector:
-    matchLabels: {app: {{ $name }}}
+    matchLabels: {{ include "makoredis.selector" . }}
   template:
     metadata:
-      labels: {app: {{ $name }}}
+      labels: {{ include "makoredis.podLabels" (list . (include "makoredis.selector" . | fromJson)) }}
+      {{- include "makoredis.fields" (list (dict "annotations" .Values.podAnnotations) 6) }}
     spec:
-      {{- include "makoredis.placement" . }}
-      {{- if .Values.spread.machines }}
+      {{- include "makoredis.pod" . }}
+      {{- include "makoredis.fields" (list (dict "initContainers" .Values.extraInitContainers "terminationGracePeriodSeconds" .Values.terminationGracePeriodSeconds) 6) }}
+      {{- if or .Values.spread.machines .Values.affinity }}
       affinity:
+        {{- include "makoredis.fields" (list (.Values.affinity | default dict) 8) }}
+      {{- end }}
+      {{- if .Values.spread.machines }}
+        {{- if (.Values.affinity).podAntiAffinity }}{{ fail "affinity.podAntiAffinity needs spread.machines=false" }}{{ end }}
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
-                matchLabels: {app: {{ $name }}}
+                matchLabels: {{ include "makoredis.selector" . }}
       {{- end }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
@@ -32,13 +48,10 @@ spec:
           # DoNotSchedule is stricter, but starts no pod on machines without a zone label.
           whenUnsatisfiable: {{ .Values.spread.zones }}
           labelSelector:
-            matchLabels: {app: {{ $name }}}
-      # Kubernetes would name variables after the services, such as MAKOREDIS_PORT.
-      enableServiceLinks: false
-      securityContext: {runAsUser: 999, runAsGroup: 999, fsGroup: 999}
+            matchLabels: {{ include "makoredis.selector" . }}
       containers:
         - name: makoredis
-          image: {{ .Values.image }}
+          {{- include "makoredis.container" . }}
           args:
             - --config=/conf/makoredis.yml
             - --dir=/data
@@ -78,6 +91,7 @@ spec:
             {{- if .Values.tls.enabled }}
             - {name: MAKOREDIS_CACERT, value: /tls/ca.crt}
             {{- end }}
+            {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           # A node serves on one thread, and compacts on another. It has no CPU limit, because throttling delays heartbeats.
           resources:
             requests: {cpu: {{ quote .Values.resources.cpu }}, memory: {{ .Values.resources.memory }}}
@@ -104,10 +118,15 @@ spec:
           volumeMounts:
             - {name: conf, mountPath: /conf, readOnly: true}
             - {name: data, mountPath: /data}
+            - {name: tmp, mountPath: /tmp}
             {{- if .Values.tls.enabled }}
             - {name: tls, mountPath: /tls, readOnly: true}
             {{- end }}
+            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+        {{- with .Values.extraContainers }}{{ toYaml . | nindent 8 }}{{ end }}
       volumes:
+        - {name: tmp, emptyDir: {}}
+        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
         - name: conf
           projected:
             sources:
