@@ -7,7 +7,6 @@ from makoredis.base.record import record
 from makoredis.cluster.directory.slots import count_slots
 from makoredis.cluster.topology.members import notes_of, placement_of, wanted_group
 from makoredis.cluster.topology.shard_set import METADATA
-from makoredis.consensus.core import Status
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import HASH_BITS
 from makoredis.health.advice import Cause
@@ -24,7 +23,7 @@ from makoredis.health.reports import (
 )
 from makoredis.health.verdict import Layout, Member, ShardSlots
 from makoredis.placement.model import Labels
-from makoredis.server.info.shards import member_status, watermark_lags_us
+from makoredis.server.info.node_state import GroupState, watermark_lags_us
 from makoredis.server.info.versions import Versions
 from makoredis.server.lookup.routes import FLUSHES
 from makoredis.server.server import Server
@@ -156,14 +155,14 @@ def node_state(server: Server, memory_bytes: int, watermark_lag_us: int, vitals:
         node=node.settings.id,
         version=VERSION,
         uptime_seconds=int(server.clock.steady - server.clock.started),
-        clients=len(server.reactor.sessions),
+        clients=server.clients.connected_count(),
         memory_bytes=memory_bytes,
         disk_free_bytes=node.store.space.free_bytes(),
         is_disk_full=node.full_disk.refusal is not None,
         watermark_lag_us=watermark_lag_us,
         connected=connected(server),
         refused_clocks=sorted(node.clocks.ahead),
-        shards=[_shard_state(server, shard, core.status()) for shard, core in node.cores().items()],
+        shards=[_shard_state(server, shard) for shard in node.cores()],
         cold=_cold_state(server),
         accounts=server.census.accounts(),
         snapshot_lag_us=node.shards.freshness.lag_us(node.now()),
@@ -190,12 +189,13 @@ def _cold_state(server: Server) -> ColdState | None:
     return state if cold.is_on or state.values_on_disk else None
 
 
-def _shard_state(server: Server, shard: ShardId, status: Status) -> ShardState:
-    shards, store = server.node.shards, server.node.store
+def _shard_state(server: Server, shard: ShardId) -> ShardState:
+    shards, store, group = server.node.shards, server.node.store, GroupState(server, shard)
+    status = group.status
+    assert status is not None, "a node reports only the groups that it has a replica of"
     replicas, report = [], server.node.balancer.groups().get(shard)
     copied = {} if report is None else report[1].percent_copied
-    for node in sorted(status.configuration.members()):
-        member = member_status(status, node)
+    for node, member in group.members().items():
         is_live = None if member.live is None else bool(member.live)
         is_copying = member.state == b"snapshot"
         replicas.append(ReplicaState(node, member.role.decode(), is_live, is_copying, member.lag, copied.get(node)))

@@ -15,8 +15,9 @@ from makoredis.base.latencies import Histogram, upper_us
 from makoredis.health.verdict import Facts
 from makoredis.server.info.causes import cpu_wait_seconds
 from makoredis.server.info.cluster import unserved_groups
+from makoredis.server.info.node_state import watermark_lags_us
 from makoredis.server.info.sections import keyspace, section
-from makoredis.server.info.shards import Lines, watermark_lags_us
+from makoredis.server.info.shards import Lines
 from makoredis.server.info.versions import Versions
 
 if TYPE_CHECKING:

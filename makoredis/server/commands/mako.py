@@ -43,8 +43,9 @@ from makoredis.placement.model import SETTABLE, Placement
 from makoredis.placement.planner import check_drop, check_removal, even_leaders, healing, outlook, plan
 from makoredis.server.commands.replication import users_to_compare
 from makoredis.server.info.cluster import reaches
+from makoredis.server.info.node_state import member_status
 from makoredis.server.info.placement import PlacementView, leavers
-from makoredis.server.info.shards import member_status, shards_status
+from makoredis.server.info.shards import shards_status
 from makoredis.server.info.versions import Versions
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.client import Client

@@ -1,14 +1,11 @@
 """INFO's and MAKO STATUS's lines on the shards: who leads each of them, how far everybody is, and how far the
 snapshot is that followers read."""
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.group.replica import ShardReplica
-from makoredis.cluster.topology.members import notes_of, wanted_group
-from makoredis.consensus.core import Status
-from makoredis.consensus.types import Configuration
+from makoredis.cluster.topology.members import notes_of
+from makoredis.server.info.node_state import GroupState, MemberStatus, lag_us, watermark_lags_us
 from makoredis.server.state.topology import applied_index
 from resp.replies import Map
 
@@ -29,7 +26,7 @@ def shards(server: "Server") -> Lines:
         "shards_held": sum(map(shards.holds, numbers)),
         "shards_led": sum(replica.is_leader for replica in shards.replicas.values()),
         "watermark_us": knowledge.global_ts,
-        "watermark_lag_us": _lag_us(server, knowledge.global_ts, numbers),
+        "watermark_lag_us": lag_us(server, knowledge.global_ts, numbers),
         "snapshot_ts_us": snapshot.ts,
         "snapshot_lag_us": shards.freshness.lag_us(server.node.now()),
         "snapshot_waiting_transactions": snapshot.waiting_count(),
@@ -51,36 +48,15 @@ def shards(server: "Server") -> Lines:
         "jetpack_last_recovery_ms": round(1000 * shards.fast_path.last_recovery_seconds),
     }
     for shard in numbers:
-        replica, (leader, term) = shards.replicas.get(shard), shards.leaders.of(shard)
-        facts = f"role=none,leader={leader},term={term}" if replica is None else _replica(replica)
-        lines[f"shard{shard}"] = f"{facts},watermark={knowledge.watermarks.get(shard, (0, 0))[1]}"
+        group = GroupState(server, shard)
+        lines[f"shard{shard}"] = f"{_replica(group)},watermark={group.watermark_us}"
     return lines
 
 
-def _lag_us(server: "Server", watermark: int, shards: Iterable[ShardId]) -> int:
-    """How old what is final is; 0 while all that this node knows of these shards is final."""
-    known, replicas = server.node.shards.knowledge.watermarks, server.node.shards.replicas
-    is_behind = any(
-        known.get(shard, (0, 0))[1] > watermark or (shard in replicas and _has_open_work(replicas[shard]))
-        for shard in shards
-    )
-    return max(0, server.clock.wall_us - watermark) if is_behind else 0
-
-
-def _has_open_work(replica: ShardReplica) -> bool:
-    status, participant = replica.core.status(), replica.participant
-    return status.last_index > status.commit_index or (participant is not None and bool(participant.prepared))
-
-
-def watermark_lags_us(server: "Server") -> dict[ShardId, int]:
-    """By shard with a replica here, how old what is final of it is, as this node has heard."""
-    shards = server.node.shards
-    known = {shard: shards.knowledge.watermarks.get(shard, (0, 0))[1] for shard in shards.replicas}
-    return {shard: _lag_us(server, ts, (shard,)) for shard, ts in known.items() if ts}
-
-
-def _replica(replica: ShardReplica) -> str:
-    status = replica.core.status()
+def _replica(group: GroupState) -> str:
+    replica, status = group.replica, group.status
+    if replica is None or status is None:
+        return f"role=none,leader={group.leader},term={group.term}"
     lags = [max(0, status.commit_index - peer.match_index) for peer in status.peers.values()]
     participant = replica.participant
     return (
@@ -100,73 +76,28 @@ def shards_status(server: "Server") -> list[Map]:
     return [_shard_status(server, shard, lags_us.get(shard)) for shard in shards.slots.set.replicated()]
 
 
-def _shard_status(server: "Server", shard: ShardId, lag_us: int | None) -> Map:
-    """Without a replica here, the members are those that the placement wants."""
-    shards = server.node.shards
-    replica, (leader, term) = shards.replicas.get(shard), shards.leaders.of(shard)
-    status = None if replica is None else replica.core.status()
-    configuration = wanted_group(shards.cluster(), shard) if status is None else status.configuration
-    is_changing = configuration.is_joint or (status is not None and status.configuration_index > status.commit_index)
-    members = {
-        node: _unknown(configuration, leader, node) if status is None else member_status(status, node)
-        for node in sorted(configuration.members())
-    }
-    epoch, watermark = shards.knowledge.watermarks.get(shard, (0, 0))
+def _shard_status(server: "Server", shard: ShardId, behind_us: int | None) -> Map:
+    shards, group = server.node.shards, GroupState(server, shard)
+    status, configuration = group.status, group.configuration()
     return Map(
         [
             (b"id", shard),
             (b"slots", [bound for run in shards.slots.slots_of(shard) for bound in run]),
             (b"answered_by", shards.node),
-            (b"leader", leader or None),
-            (b"term", term if status is None else status.term),
+            (b"leader", group.leader or None),
+            (b"term", group.term if status is None else status.term),
             (b"commit_index", applied_index(server.node, shard) if status is None else status.commit_index),
             (b"applied_index", applied_index(server.node, shard)),
-            (b"epoch", epoch),
-            (b"watermark_us", watermark),
-            (b"watermark_lag_us", lag_us),
-            (b"is_changing", int(is_changing)),
+            (b"epoch", group.epoch),
+            (b"watermark_us", group.watermark_us),
+            (b"watermark_lag_us", behind_us),
+            (b"is_changing", int(group.is_changing())),
             (b"goal", notes_of(configuration).goal),
             (b"pinned", notes_of(shards.cluster() if status is None else configuration).pinned.get(shard)),
-            (b"replicas", [_replica_status(node, member) for node, member in members.items()]),
+            (b"replicas", [_replica_status(node, member) for node, member in group.members().items()]),
         ]
     )
 
 
-def _replica_status(node: NodeId, member: "MemberStatus") -> Map:
+def _replica_status(node: NodeId, member: MemberStatus) -> Map:
     return Map([(b"node", node), *((name.encode(), value) for name, value in member._asdict().items())])
-
-
-class MemberStatus(NamedTuple):
-    """How far one member of a group is; None where this node does not know."""
-
-    role: bytes
-    state: bytes
-    live: int | None
-    match_index: int | None
-    lag: int | None
-
-
-def member_status(status: Status, node: NodeId) -> MemberStatus:
-    """One member's, from the status of its group here."""
-    if node == status.node:
-        state, live, match = b"self", 1, int(status.persisted_index)
-    elif (peer := status.peers.get(node)) is not None:
-        state, live, match = peer.state.encode(), int(peer.is_live), int(peer.match_index)
-    else:
-        return _unknown(status.configuration, status.leader, node)
-    role = _role(status.configuration, status.leader, node).encode()
-    return MemberStatus(role, state, live, match, max(0, status.commit_index - match))
-
-
-def _unknown(configuration: Configuration, leader: int | None, node: NodeId) -> MemberStatus:
-    return MemberStatus(_role(configuration, leader, node).encode(), b"unknown", None, None, None)
-
-
-def _role(configuration: Configuration, leader: int | None, node: NodeId) -> str:
-    if node == leader:
-        return "leader"
-    if node in configuration.learners:
-        return "learner"
-    if node in configuration.witnesses:
-        return "witness"
-    return "voter" if node in configuration.voters else "leaving"
