@@ -61,7 +61,7 @@ run: $(VENV)/.ready ## Serves on 127.0.0.1:6380 with data in ./makoredis-data (P
 	@exec $$(test -e $(VENV)/.ready || echo $(RUN) -m tools.build beside) \
 		$(VENV)/bin/makoredis --port $(PORT) --dir $(DIR) $(ARGS)
 
-dist: $(VENV)/.packages ## Writes a source archive and a compiled manylinux wheel to dist/
+dist: $(VENV)/.packages ## Writes the sources, a compiled wheel and a self-contained package to dist/; needs micromamba
 	@$(RUN) -m tools.requirements dist > $(VENV)/dist.txt
 	@$(PIP) -r $(VENV)/dist.txt
 	@MAKOREDIS_REQUIRE_COMPILED=1 $(RUN) -m tools.build dist

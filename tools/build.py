@@ -173,6 +173,7 @@ def make_dist() -> None:
     path = os.pathsep.join([str(Path(sys.executable).parent), os.environ.get("PATH", "")])  # for patchelf
     repair = [sys.executable, "-m", "auditwheel", "repair", "--wheel-dir", target, wheel]
     subprocess.run(repair, env=os.environ | {"PATH": path}, check=True)
+    subprocess.run([sys.executable, "-m", "tools.package", next(target.glob("*.whl")), target], cwd=ROOT, check=True)
     print(*(f"dist/{each.name}" for each in sorted(target.iterdir())), sep="\n")
 
 

@@ -33,6 +33,7 @@ _CHECKED = f"PYTHONMALLOC=debug {_PYTHON}"
 """This allocator ends the process when compiled code writes outside an object."""
 _PYTEST = f"{_PYTHON} -m pytest -m 'long or not long'"
 _OLD = f"build/release-check/{LAST_RELEASE}"
+_CLONE = "build/release-check/python3.15"
 _BUILD_OLD = (
     f"test -e {_OLD}/.venv/.ready || {{ mkdir -p {_OLD} && git archive {LAST_RELEASE} | tar -x -C {_OLD} && "
     f"MAKOREDIS_REQUIRE_COMPILED=1 make -C {_OLD} setup PYTHON={_PYTHON}; }}"
@@ -48,6 +49,9 @@ PARTS = {
     **{f"chaos-{number}": f"{_PYTHON} -m tools.chaos --seconds 900" for number in range(1, 5)},
     "upgrade": f"{_PYTEST} tests/cluster/upgrades && {_PYTHON} -m tools.chaos upgrade --runs 5",
     "bounds": f"{_PYTEST} -n 2 tests/swarm/test_bounds.py",
+    "package": f"make dist && {_PYTHON} -m tools.check_package dist/makoredis-*-linux-*.tar.gz",
+    "python315": f"rm -rf {_CLONE} && git clone --quiet . {_CLONE} && "
+    f"MAKOREDIS_REQUIRE_COMPILED=1 make -C {_CLONE} test PYTHON=python3.15",
     "costs": f"{_BUILD_OLD} && "
     f"{_PYTHON} -m makobench compare --big --row collections --beside {_OLD}/.venv/bin/makoredis",
     "scaling": f"{_BUILD_OLD} && {_PYTHON} -m tools.scaling {_OLD}",
