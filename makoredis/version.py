@@ -14,3 +14,8 @@ def build_kind() -> str:
     """`compiled` or `uncompiled`. setup.py compiles all hot modules or none, so one of them stands for all."""
     spec = find_spec("resp.parser")
     return "compiled" if spec is not None and isinstance(spec.loader, ExtensionFileLoader) else "uncompiled"
+
+
+def build_warning() -> str:
+    """Returns the part of a server's first log line that says that it is uncompiled; empty for a compiled one."""
+    return "; uncompiled, so several times slower" * (build_kind() == "uncompiled")

@@ -69,7 +69,7 @@ def check(folder: Path) -> None:
     authority = Authority(folder / "tls")
     files = [*authority.issue("server", "127.0.0.1"), authority.certificate]
     subprocess.run(["chmod", "-R", "a+rX", folder / "tls"], check=True)
-    certificate, key, trusted = (f"/{path.relative_to(TREE)}" for path in files)
+    certificate, key, trusted = (f"/{Path(path).relative_to(TREE)}" for path in files)
     start = (f"/{programs}/makoredis", "--port", port, "--dir")
     tls = ("--tls-port", tls_port, "--tls-cert-file", certificate, "--tls-key-file", key, "--tls-auth-clients", "no")
     with serving(*start, f"/{data.relative_to(TREE)}/one", *tls), redis.Redis(port=port) as client:

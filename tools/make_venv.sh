@@ -1,7 +1,7 @@
 #!/bin/sh
 # Makes a virtual environment with pip from the fastest interpreter on the PATH: tools/make_venv.sh DIRECTORY
 #
-# It takes the version in .python-version, which is the newest for which every dependency has a wheel.
+# It takes the version in .python-version, which is the newest for which every dependency has a wheel, or else Python 3.15.
 # How CPython was built matters: without profile-guided optimisation, as version managers build it by default,
 # everything takes 1.3 to 1.6 times as long. Set PYTHON to choose by hand, also a newer version.
 # An interpreter for which plyvel cannot be installed is passed over. An existing environment is kept.
@@ -42,8 +42,9 @@ fail() {
     echo "makoredis needs $1" >&2
     exit 1
 }
-needs_python="python$version with the venv module on the PATH, or PYTHON= with a newer one (docs/install.md)"
+needs_python="python$version or python3.15 with the venv module on the PATH, or PYTHON= with another one (docs/install.md)"
 needs_leveldb="LevelDB's headers and a C++ compiler here, to build plyvel (Debian: apt-get install libleveldb-dev g++)"
+needs_leveldb="$needs_leveldb, or python$version on x86_64 or aarch64, for which plyvel has a wheel"
 
 # The usable interpreters on the PATH, one a line.
 candidates() (
@@ -75,6 +76,7 @@ if [ -n "${PYTHON:-}" ]; then
 fi
 missing=$needs_python
 pythons=$(ranked)
+[ -n "$pythons" ] || pythons=$(version=3.15 && ranked)
 for python in $pythons; do
     if ! can_have_plyvel "$python"; then
         missing=$needs_leveldb

@@ -48,7 +48,7 @@ from makoredis.server.settings.local import has_cold_values, stored_maxmemory
 from makoredis.storage.directory import DataDirectory
 from makoredis.storage.disk import Durability
 from makoredis.storage.engine import WRITE_BUFFER_BYTES
-from makoredis.version import VERSION
+from makoredis.version import VERSION, build_warning
 
 if TYPE_CHECKING:
     from makoredis.web.listener import Web
@@ -251,7 +251,7 @@ def serve(
     recovered = _recovered(server.node, monotonic() - started)
     durability = server.node.effective_durability().value
     banner = f"makoredis {VERSION}: ready on {addresses}; data in {config.directory}; durability {durability}"
-    banner += f"; {recovered}"
+    banner += f"; {recovered}{build_warning()}"
     if web is not None:
         web.attach(server, recorder)
         banner += f"; watch it on http://{web.address}/"

@@ -68,7 +68,8 @@ def test_with_a_wheel_no_headers_are_needed(tmp_path: Path, machine: str) -> Non
 
 
 @pytest.mark.parametrize(
-    ("path", "machine", "chosen"), [("python3.14", "riscv64", ""), ("python3.15", "x86_64", "python3.15")]
+    ("path", "machine", "chosen"),
+    [("python3.14", "riscv64", ""), ("python3.15", "x86_64", "python3.15"), ("python3.15", "x86_64", "")],
 )
 def test_with_headers_no_wheel_is_needed(tmp_path: Path, path: str, machine: str, chosen: str) -> None:
     assert make_venv(tmp_path, [path], machine, has_headers=True, chosen=chosen) == ([], path)
@@ -78,6 +79,7 @@ def test_with_headers_no_wheel_is_needed(tmp_path: Path, path: str, machine: str
     ("paths", "machine", "chosen", "needed"),
     [
         (["python3.15"], "x86_64", "", "python3.14"),
+        (["python3.15"], "x86_64", "", "libleveldb-dev"),
         (["python3.14"], "riscv64", "", "libleveldb-dev"),
         (["python3.14", "python3.15"], "x86_64", "python3.15", "libleveldb-dev"),
         (["python3.13"], "x86_64", "", "python3.14"),
