@@ -197,7 +197,7 @@ def test_valkey_is_followed_once_it_has_loaded(
 
 def test_valkey_is_imported(makoredis_server: ServerProcess, client: redis.Redis, tmp_path: Path) -> None:
     address = Address("127.0.0.1", makoredis_server.port, "default", "")
-    for head, reason in ((b"VALKEY081", "Valkey's RDB version 81"), (b"VALKEY080\xf3", "unfinished slot migration")):
+    for head, reason in ((b"VALKEY082", "Valkey's RDB version 82"), (b"VALKEY080\xf3", "unfinished slot migration")):
         (tmp_path / "other.rdb").write_bytes(head + VALKEY.read_bytes()[9:])
         with pytest.raises(Failed, match=reason):
             import_file(address, tmp_path / "other.rdb", replaces=False)

@@ -26,7 +26,7 @@ from makoredis.copying.loader.target import Target
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.file import Entry
 from makoredis.data.rdb.payload import dump, is_intact, restore
-from makoredis.data.rdb.types import HASH_LISTPACK_DEADLINES, VALKEY_HASH_DEADLINES
+from makoredis.data.rdb.types import HASH_LISTPACK_DEADLINES, OPCODE_KEY_NOTES, VALKEY_HASH_DEADLINES
 from makoredis.data.rdb_io.errors import BadFormat
 from makoredis.data.values import Hash, Value
 from makoredis.server.state.takeovers import HELD_BEFORE_MS, SHIFT_MS, released
@@ -163,7 +163,7 @@ class HeldDeadlines:
 
     def _hold_restore(self, db: int, request: Request) -> Request:
         _, key, ttl, payload, *options = request
-        if payload[0] in _HAS_FIELD_DEADLINES and is_intact(payload):
+        if payload[0] in (*_HAS_FIELD_DEADLINES, OPCODE_KEY_NOTES) and is_intact(payload):
             try:
                 value = restore(payload)
             except BadFormat as error:

@@ -3,6 +3,7 @@
 * An approximate trim is logged as an exact one, and keeps its LIMIT. A Redis that replays it ignores the limit.
 * XADD is logged with IDMP and the id that it was given. A duplicate is logged too, with `*`, and must add nothing.
 * Redis 8.8 takes options behind the fields of a hash, and logs them there.
+* Redis 8.12 has internal commands for compressed bitmaps, which are strings here, and gives a Top-K its random seed.
 * Up to Redis 7.0, XSETID can go below the id of a deleted entry.
 * Each master of a Redis Cluster loads the same function libraries.
 """
@@ -19,6 +20,8 @@ _WORDS_PER_FIELD: Final = {
     **dict.fromkeys((b"HEXPIRE", b"HPEXPIRE", b"HEXPIREAT", b"HPEXPIREAT", b"HGETEX"), 1),
     b"HSETEX": 2,
 }
+_SEEDED: Final = {b"TOPK._ADD_SEEDED": b"TOPK.ADD", b"TOPK._INCRBY_SEEDED": b"TOPK.INCRBY"}
+"""A seed follows the key."""
 _PRODUCER_OPTIONS: Final = {b"IDMP": 3, b"IDMPAUTO": 2}
 _STREAM_OPTIONS: Final = {
     **dict.fromkeys((b"NOMKSTREAM", b"KEEPREF", b"DELREF", b"ACKED"), 1),
@@ -53,10 +56,18 @@ def before_xsetid(target: Target, db: int, key: bytes, last: bytes) -> list[Requ
     return [[b"XSETID", key, id_text(ID_MAX), b"MAXDELETEDID", last]]
 
 
-def is_duplicate(request: Request) -> bool:
-    """Returns whether a logged write is an XADD that has added nothing."""
+def with_public_name(request: Request) -> Request:
+    """Returns the command that a client has sent, for one that Redis logs under an internal name."""
+    if request[0] == b"BITROAROP":
+        return [b"BITOP", *request[1:]]
+    name = _SEEDED.get(request[0])
+    return request if name is None else [name, *request[1:2], *request[3:]]
+
+
+def changes_nothing(request: Request) -> bool:
+    """Returns whether a logged write is an XADD that has added nothing, or only changes a bitmap's encoding."""
     if request[0] != b"XADD":
-        return False
+        return request[0] == b"BITCONVERT"  # the command behind it creates a missing key
     options, rest = _stream_options(request)
     return rest[:1] == [b"*"] and any(option[0].upper() in _PRODUCER_OPTIONS for option in options)
 

@@ -11,15 +11,18 @@ from pathlib import Path
 
 from makoredis.base.errors import printable
 from makoredis.client.progress import write_quietly
-from makoredis.client.wire import BATCH_BYTES, BATCH_KEYS, Address, Failed, error_text
+from makoredis.client.wire import BATCH_BYTES, BATCH_KEYS, Address, Failed, error_text, shown
 from makoredis.copying.from_redis.held_deadlines import HeldDeadlines, is_expiry, without_comparison
 from makoredis.copying.from_redis.indexes import SourceIndexes
 from makoredis.copying.from_redis.libraries import SourceLibraries
-from makoredis.copying.from_redis.logged_forms import before_xsetid, client_form, is_duplicate
+from makoredis.copying.from_redis.logged_forms import before_xsetid, changes_nothing, client_form, with_public_name
 from makoredis.copying.from_redis.rdb_import import Contents, Import
+from makoredis.copying.from_redis.scope import row_of
 from makoredis.copying.from_redis.takeover import Claim
 from makoredis.copying.loader.target import Target
 from makoredis.data.rdb.file import Entry
+from makoredis.data.rdb.payload import is_intact, restore
+from makoredis.data.rdb_io.errors import BadFormat
 from resp.parser import Request, RequestLimits, RequestParser
 from resp.replies import Error, Reply
 
@@ -33,6 +36,7 @@ _WITHOUT_WRITERS = (*_WITHOUT_DATA, b"SELECT", b"MULTI", b"EXEC")
 _ON_DATABASES = (b"FLUSHALL", b"FLUSHDB", b"SWAPDB")
 _CUCKOO_INSERTS = (b"CF.INSERT", b"CF.INSERTNX")
 _NO_LIBRARY = Error(b"ERR Library not found")
+_MISSING = "makoredis lacks that command"
 UNLIMITED = 1 << 62
 
 
@@ -120,12 +124,13 @@ class HistoryWriter:
 
     def _steps(self, requests: Iterable[Request]) -> Iterator[list[Request]]:
         """Yields writes and whole transactions. Definitions follow their transaction, as several shards require."""
-        for request in requests:
-            name = request[0].upper()
-            request[0] = found[1] if (found := _OF_INDEXES(name)) else name
+        for logged in requests:
+            name = logged[0].upper()
+            logged[0] = found[1] if (found := _OF_INDEXES(name)) else name
+            request = with_public_name(logged)
             if name in _OF_REPLICATION or (name in _WITHOUT_DATA and not self._permits(request)):
                 continue
-            if is_duplicate(request):
+            if changes_nothing(request):
                 continue
             if name != b"MULTI" and not self._transaction:
                 yield [request]
@@ -217,14 +222,31 @@ class HistoryWriter:
         for request, reply in zip(batch, replies):
             # Each master of a Redis Cluster deletes the same library.
             if (error := _error_in(reply)) is not None and (request[0], error) != (b"FUNCTION", _NO_LIBRARY):
-                raise self._failure(request, self.target.explained(error_text(error)))
+                is_missing = row_of(request) is None and error.text.startswith(b"ERR unknown command")
+                raise self._failure(request, _MISSING if is_missing else self.target.explained(error_text(error)))
         if self.claim is not None:
             self.claim.keys.note(db, batch)
         self.has_dropped_items |= _has_dropped_items(batch, replies)
         self.writes += len(batch)
 
     def _failure(self, request: Request, reason: str) -> Failed:
-        return Failed(f"{printable(request[0])} succeeded on {self._source_name} but failed here: {reason}")
+        name = printable(request[0])
+        return Failed(f"{name} succeeded on {self._source_name} but failed here: {reason}{_details(request)}")
+
+
+def _details(request: Request) -> str:
+    """Names the key of a write that has failed, and for RESTORE what is wrong with the value."""
+    row = row_of(request)
+    if row is not None and row.accepts(len(request)):
+        keys = list(row.keys(request))
+    else:  # most commands that makoredis lacks begin with their key
+        keys = request[2:3] if request[0] == b"BLESS" else request[1:2]
+    if request[0] == b"RESTORE" and len(request) > 3 and is_intact(request[3]):
+        try:
+            restore(request[3])
+        except BadFormat as error:
+            return f"; the key {shown(request[1])}: {error.text}"
+    return f"; the key is {shown(keys[0])}" if keys else ""
 
 
 def _is_definition(request: Request) -> bool:

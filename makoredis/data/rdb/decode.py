@@ -1,10 +1,11 @@
-"""RDB → values: every form in which Redis up to 8.8 or Valkey 9 wrote one, and those of Redis 8's modules.
+"""RDB → values: every form in which Redis up to 8.12 or Valkey 9.2 wrote one, and those of Redis 8's modules.
 
 Nothing is believed: what does not add up, repeats a member, or is empty where nothing may be, is refused.
 """
 
 import math
 from collections.abc import Callable
+from typing import Final
 
 from makoredis.data.deadlines import FIELD_DEADLINE_MAX
 from makoredis.data.rdb import listpack, types
@@ -12,23 +13,34 @@ from makoredis.data.rdb.arrays import read_array
 from makoredis.data.rdb.decode_stream import read_stream
 from makoredis.data.rdb.module_values import read_module
 from makoredis.data.rdb.old_packs import decode_intset, decode_ziplist, decode_zipmap
+from makoredis.data.rdb.roaring import read_bitmap
 from makoredis.data.rdb_io.errors import BadFormat, EmptyCollection
+from makoredis.data.rdb_io.module import skip_content
 from makoredis.data.rdb_io.reader import Reader
 from makoredis.data.values import Hash, List, Set, SortedSet, Value
 from resp.numbers import integer_text
 
+Templates = dict[int, list[bytes]]
+"""The names of fields that a file's hashes share, by the id of their template."""
+_NO_TEMPLATES: Final[Templates] = {}
 
-def read_value(reader: Reader, type: int, version: int) -> Value:
+
+def read_value(reader: Reader, type: int, version: int, templates: Templates = _NO_TEMPLATES) -> Value:
     """The value of a type, whose number has been read, in a file or payload of that version.
 
     Raises: BadFormat; EmptyCollection when that is all that is wrong.
     """
-    read = (_VALKEY_READERS if version == types.VERSION_VALKEY else _READERS).get(type)
-    if read is None:
-        kind = "a module's in an old form" if type == types.MODULE_OLD else "of an unknown type"
-        raise reader.fail(f"a value that is {kind} ({type})")
+    is_valkey = version >= types.VERSION_VALKEY
+    read = (_VALKEY_READERS if is_valkey else _READERS).get(type)
     try:
-        return read(reader)
+        if read is not None:
+            return read(reader)
+        if not is_valkey and types.HASH_TEMPLATE_LISTPACK <= type <= types.HASH_TEMPLATE_ID:
+            return _read_hash_of_template(reader, type, templates)
+        if is_valkey and type == types.VALKEY_PATH_HASH:
+            raise BadFormat("a path hash, which is a type that makoredis lacks")
+        kind = "a module's in an old form" if type == types.MODULE_OLD else "of an unknown type"
+        raise BadFormat(f"a value that is {kind} ({type})")
     except EmptyCollection:
         raise
     except BadFormat as error:
@@ -38,6 +50,18 @@ def read_value(reader: Reader, type: int, version: int) -> Value:
     except IndexError:
         # Packed collections are read by position; a length that leads out of one is damage.
         raise reader.fail("a packed collection that is cut off") from None
+
+
+def skip_key_notes(reader: Reader) -> None:
+    """Passes over what modules say of the next key, such as its number in a search index."""
+    for _ in range(reader.length()):
+        reader.take(4)  # whose
+        skip_content(reader)
+
+
+def read_strings(reader: Reader) -> list[bytes]:
+    """Reads a count, and that many strings."""
+    return [reader.string() for _ in range(reader.length())]
 
 
 # -- lists
@@ -50,7 +74,7 @@ def _list(elements: list[bytes]) -> List:
 
 
 def _read_list(reader: Reader) -> Value:
-    return _list([reader.string() for _ in range(reader.length())])
+    return _list(read_strings(reader))
 
 
 def _read_list_ziplist(reader: Reader) -> Value:
@@ -90,7 +114,7 @@ def _set(members: list[bytes]) -> Set:
 
 
 def _read_set(reader: Reader) -> Value:
-    return _set([reader.string() for _ in range(reader.length())])
+    return _set(read_strings(reader))
 
 
 def _read_intset(reader: Reader) -> Value:
@@ -99,6 +123,21 @@ def _read_intset(reader: Reader) -> Value:
 
 def _read_set_listpack(reader: Reader) -> Value:
     return _set(listpack.texts(listpack.decode(reader.string())))
+
+
+def _read_set_listpack_deadlines(reader: Reader) -> Value:
+    """Each member is followed by its deadline. A set keeps this form when the last deadline is gone."""
+    reader.integer(8)  # the earliest one
+    elements = listpack.decode(reader.string())
+    if len(elements) % 2 != 0:
+        raise BadFormat("a set whose deadlines are no times")
+    if any(deadline != 0 for deadline in elements[1::2]):
+        return _refuse_member_deadlines(reader)
+    return _set(listpack.texts(elements[::2]))
+
+
+def _refuse_member_deadlines(reader: Reader) -> Value:
+    raise BadFormat("a set with members that expire, which makoredis lacks (SPERSIST them first)")
 
 
 # -- sorted sets
@@ -155,6 +194,35 @@ def _hash(words: list[bytes]) -> Hash:
 
 def _read_hash(reader: Reader) -> Value:
     return _hash([reader.string() for _ in range(2 * reader.length())])
+
+
+def _read_hash_of_template(reader: Reader, type: int, templates: Templates) -> Value:
+    """A listpack of values begins with the id of their template, which in a payload means nothing."""
+    has_names = type in (types.HASH_TEMPLATE_LISTPACK, types.HASH_TEMPLATE)
+    names = _read_names(reader) if has_names else []
+    if type in (types.HASH_TEMPLATE_LISTPACK, types.HASH_TEMPLATE_ID_LISTPACK):
+        elements = listpack.decode(reader.string())
+        names = names if has_names else _template(templates, elements[0])
+        values = listpack.texts(elements[1:])
+    else:
+        names = names if has_names else _template(templates, reader.length())
+        values = [reader.string() for _ in names]
+    if len(values) != len(names) or len(names) == 0:
+        raise BadFormat("a hash that does not fit its template")
+    return _hash([word for pair in zip(names, values) for word in pair])
+
+
+def _read_names(reader: Reader) -> list[bytes]:
+    form = reader.length()
+    if form not in (types.NAMES_IN_LISTPACK, types.NAMES_ONE_BY_ONE):
+        raise BadFormat("a hash template of an unknown form")
+    return read_strings(reader) if form == types.NAMES_ONE_BY_ONE else listpack.texts(listpack.decode(reader.string()))
+
+
+def _template(templates: Templates, id: bytes | int) -> list[bytes]:
+    if not isinstance(id, int) or id not in templates:
+        raise BadFormat("a hash whose template is missing")
+    return templates[id]
 
 
 def _read_hash_deadlines(reader: Reader) -> Value:
@@ -235,6 +303,9 @@ _READERS: dict[int, Callable[[Reader], Value]] = {
     types.STREAM_4: lambda reader: read_stream(reader, 4),
     types.STREAM_5: lambda reader: read_stream(reader, 5),
     types.ARRAY: read_array,
+    types.BITMAP: read_bitmap,
+    types.SET_LISTPACK_DEADLINES: _read_set_listpack_deadlines,
+    types.SET_DEADLINES: _refuse_member_deadlines,
 }
 _VALKEY_READERS = {
     **{type: read for type, read in _READERS.items() if type <= types.STREAM_3},

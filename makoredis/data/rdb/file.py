@@ -12,11 +12,11 @@ from typing import Any, Protocol
 from makoredis.base.record import record
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb import types
-from makoredis.data.rdb.decode import read_value
+from makoredis.data.rdb.decode import Templates, read_strings, read_value, skip_key_notes
 from makoredis.data.rdb.encode import type_of, write_value
 from makoredis.data.rdb.payload import FOOTER_BYTES
 from makoredis.data.rdb_io.crc64 import crc64
-from makoredis.data.rdb_io.errors import EmptyCollection
+from makoredis.data.rdb_io.errors import BadFormat, EmptyCollection
 from makoredis.data.rdb_io.module import ModuleReader, ModuleWriter, read_type, skip_content, write_content
 from makoredis.data.rdb_io.reader import BinarySource, Reader
 from makoredis.data.rdb_io.writer import Writer
@@ -24,12 +24,19 @@ from makoredis.data.values import Value
 
 _MAGIC = b"REDIS"
 _VALKEY_MAGIC = b"VALKEY"
-MAGICS = (_MAGIC, _VALKEY_MAGIC)
+_COMPRESSED_MAGIC = b"VCS"
+"""Valkey 9.2 can compress a whole file."""
+MAGICS = (_MAGIC, _VALKEY_MAGIC, _COMPRESSED_MAGIC)
 HEAD_BYTES = 9
 """The magic and the digits of the version."""
 _CHECKSUM_SINCE = 5
 _FLUSH_BYTES = 1 << 20
 _ALL_BYTES = 1 << 60
+_KEY_SHOWN_BYTES = 200
+_REFUSED_OF_VALKEY = {
+    types.VALKEY_OPCODE_SLOT_IMPORT: "an unfinished slot migration (finish or cancel it in Valkey, and save again)",
+    types.VALKEY_OPCODE_COMMAND: "a command between the keys, as a replica receives them (save again in Valkey)",
+}
 
 
 @record
@@ -100,6 +107,8 @@ def read_file(
     reader, facts = Reader(source), facts or FileFacts()
     version = facts.version = _read_version(reader)
     db = deadline_ms = 0
+    templates: Templates = {}
+    is_protected = False
     while True:
         opcode = reader.byte()
         if opcode == types.OPCODE_END:
@@ -120,8 +129,13 @@ def read_file(
         elif opcode == types.OPCODE_AUX:
             name = reader.string()
             facts.aux[name] = reader.string()
-        elif opcode == types.VALKEY_OPCODE_SLOT_IMPORT and version == types.VERSION_VALKEY:
-            raise reader.fail("an unfinished slot migration (finish or cancel it in Valkey, and save again)")
+        elif version >= types.VERSION_VALKEY and opcode in _REFUSED_OF_VALKEY:
+            raise reader.fail(_REFUSED_OF_VALKEY[opcode])
+        elif opcode == types.OPCODE_HASH_TEMPLATE:
+            id = reader.length()
+            templates[id] = read_strings(reader)
+        elif opcode == types.OPCODE_NO_EVICTION:
+            is_protected = True
         elif opcode >= types.OPCODE_KEY_NOTES:
             _skip(reader, opcode)
             if opcode == types.OPCODE_SLOT_INFO:
@@ -129,10 +143,15 @@ def read_file(
         else:
             key = reader.string()
             try:
-                value = read_value(reader, opcode, version)
+                if is_protected:
+                    raise reader.fail("protection from eviction, which makoredis lacks (BLESS CLEAR it first)")
+                value = read_value(reader, opcode, version, templates)
             except EmptyCollection:
                 deadline_ms = 0
                 continue
+            except BadFormat as error:
+                where = f"the key {repr(key[:_KEY_SHOWN_BYTES])[1:]} in database {db}"
+                raise BadFormat(f"{where}: {error.text}", error.position) from None
             yield Entry(db, key, value, deadline_ms, reader.position)
             deadline_ms = 0
     _check_end(reader, version)
@@ -143,9 +162,12 @@ def _read_version(reader: Reader) -> int:
     head = reader.take(HEAD_BYTES)
     if head.startswith(_VALKEY_MAGIC) and head[len(_VALKEY_MAGIC) :].isdigit():
         version = int(head[len(_VALKEY_MAGIC) :])
-        if version != types.VERSION_VALKEY:
-            raise reader.fail(f"Valkey's RDB version {version}, where only {types.VERSION_VALKEY} can be read")
+        if not types.VERSION_VALKEY <= version <= types.VERSION_VALKEY_MAX:
+            known = f"{types.VERSION_VALKEY} to {types.VERSION_VALKEY_MAX}"
+            raise reader.fail(f"Valkey's RDB version {version}, where only {known} can be read")
         return version
+    if head.startswith(_COMPRESSED_MAGIC):
+        raise reader.fail("a file that Valkey has compressed as a whole (set `rdbcompression yes`, and save again)")
     if not head.startswith(_MAGIC) or not head[len(_MAGIC) :].isdigit():
         raise reader.fail("not an RDB file")
     version = int(head[len(_MAGIC) :])
@@ -163,9 +185,7 @@ def _skip(reader: Reader, opcode: int) -> None:
         for _ in range(3):
             reader.length()
     elif opcode == types.OPCODE_KEY_NOTES:
-        for _ in range(reader.length()):
-            reader.take(4)  # whose
-            skip_content(reader)
+        skip_key_notes(reader)
     elif opcode == types.OPCODE_IDLE:
         reader.length()
     elif opcode == types.OPCODE_FREQUENCY:

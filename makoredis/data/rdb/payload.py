@@ -6,7 +6,7 @@ from io import BytesIO
 
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb import types
-from makoredis.data.rdb.decode import read_value
+from makoredis.data.rdb.decode import read_value, skip_key_notes
 from makoredis.data.rdb.encode import type_of, write_value
 from makoredis.data.rdb_io.crc64 import crc64
 from makoredis.data.rdb_io.errors import BadFormat
@@ -57,7 +57,9 @@ def is_intact(payload: bytes) -> bool:
         return False
     version = _version(payload)
     checksum = int.from_bytes(payload[-_CHECKSUM_BYTES:], "little")
-    is_known = version <= types.VERSION_MAX or version == types.VERSION_VALKEY
+    if checksum == 0 and types.VERSION_WITH_TEMPLATES <= version <= types.VERSION_MAX:
+        return True  # Redis computes none for the RESTORE by which it replicates HIMPORT
+    is_known = version <= types.VERSION_MAX or types.VERSION_VALKEY <= version <= types.VERSION_VALKEY_MAX
     return is_known and crc64(payload[:-_CHECKSUM_BYTES]) == checksum
 
 
@@ -72,7 +74,11 @@ def restore(payload: bytes) -> Value:
     """
     body = payload[:-FOOTER_BYTES]
     reader = Reader(BytesIO(), body)
-    value = read_value(reader, reader.byte(), _version(payload))
+    type = reader.byte()
+    if type == types.OPCODE_KEY_NOTES:
+        skip_key_notes(reader)
+        type = reader.byte()
+    value = read_value(reader, type, _version(payload))
     if reader.position != len(body):
         raise BadFormat("something behind the value", reader.position)
     return value

@@ -6,10 +6,13 @@ VERSION_WITH_FIELD_DEADLINES = 12
 """Redis 7.4: the only form that has deadlines of a hash's fields."""
 VERSION_WITH_ARRAYS = 14
 """Redis 8.8: it has arrays, and all that a stream knows of producers and released entries."""
-VERSION_MAX = 14
-"""The highest version that is read: Redis 8.8."""
+VERSION_WITH_TEMPLATES = 15
+"""Redis 8.10: hashes may share their fields' names, and a payload may lack its checksum."""
+VERSION_MAX = 17
+"""The highest version that is read: Redis 8.12."""
 VERSION_VALKEY = 80
-"""Valkey 9. It shares the types up to `STREAM_3` with Redis and numbers later ones independently."""
+VERSION_VALKEY_MAX = 81
+"""Valkey 9.0 and 9.2. They share the types up to `STREAM_3` with Redis and number later ones independently."""
 
 STRING = 0
 LIST = 1
@@ -41,6 +44,15 @@ HASH_LISTPACK_DEADLINES = 25
 STREAM_4 = 26
 STREAM_5 = 27
 ARRAY = 28
+HASH_TEMPLATE_LISTPACK = 29
+HASH_TEMPLATE_ID_LISTPACK = 30
+HASH_TEMPLATE = 31
+HASH_TEMPLATE_ID = 32
+"""A hash's values, behind the names of its fields in a payload, or behind the id of a template in a file."""
+BITMAP = 33
+SET_LISTPACK_DEADLINES = 34
+SET_DEADLINES = 35
+VALKEY_PATH_HASH = 23
 
 VERSIONS = {HASH_DEADLINES: VERSION_WITH_FIELD_DEADLINES, STREAM_5: VERSION_WITH_ARRAYS, ARRAY: VERSION_WITH_ARRAYS}
 """The types that are written and that `VERSION_WRITTEN` lacks, with the versions that have them."""
@@ -50,6 +62,14 @@ QUICKLIST_PLAIN = 1
 QUICKLIST_PACKED = 2
 """A node that is a listpack."""
 
+NAMES_IN_LISTPACK = 0
+NAMES_ONE_BY_ONE = 1
+"""How a payload has the names of a template."""
+
+OPCODE_NO_EVICTION = 241
+"""BLESS has protected the next key."""
+OPCODE_HASH_TEMPLATE = 242
+VALKEY_OPCODE_COMMAND = 242
 OPCODE_KEY_NOTES = 243
 """What modules have to say of the next key."""
 VALKEY_OPCODE_SLOT_IMPORT = 243

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 COUNT_MAX: Final = 2**32 - 1
 """A counter stays there."""
 _COUNTER_BYTES: Final = 4
+_VERSION_WITH_CELL_SIZE: Final = 1
+"""Redis 8.12 writes it for every sketch."""
 _TOTAL_END: Final = 1 << 64
 
 
@@ -76,8 +78,11 @@ class CountMinSketch(ModuleValue):
 
     @classmethod
     def load(cls, reader: "ModuleReader", version: int) -> Self:
-        width, depth, total, counters = reader.unsigned(), reader.unsigned(), reader.unsigned(), reader.string()
-        is_sound = version <= cls.version and width and 0 < depth <= ROWS_MAX
+        width, depth, total = reader.unsigned(), reader.unsigned(), reader.unsigned()
+        if version == _VERSION_WITH_CELL_SIZE and (size := reader.unsigned()) != _COUNTER_BYTES:
+            raise reader.reader.fail(f"a count-min sketch with CELL_SIZE {size}, which makoredis lacks")
+        counters = reader.string()
+        is_sound = version <= _VERSION_WITH_CELL_SIZE and width and 0 < depth <= ROWS_MAX
         if not is_sound or len(counters) != width * depth * _COUNTER_BYTES:
             raise reader.reader.fail("a count-min sketch that makes no sense")
         return cls(width, depth, total, counters)

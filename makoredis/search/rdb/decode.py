@@ -181,6 +181,9 @@ def _read_vector(content: ModuleReader, version: int) -> VectorForm:
         options = [(name, content.unsigned()) for name in types.HNSW_OPTIONS]
         if not has_capacity:
             content.double()  # EPSILON
+        if version >= types.WITH_QUANTIZATION:
+            content.unsigned()  # COMPRESSION, which has no effect here
+            content.unsigned()  # from how many vectors it is trained
         if version >= types.WITH_RERANK:
             content.unsigned()
     elif algorithm == types.FLAT:

@@ -15,8 +15,8 @@ AFTER_KEYS: Final = 2
 INDEXES_WRITTEN: Final = 24
 DICTIONARIES_WRITTEN: Final = 1
 """Versions: those of Redis 8.0."""
-VERSION_MAX: Final = 27
-"""Redis 8.10."""
+VERSION_MAX: Final = 29
+"""Redis 8.12."""
 WITH_PATHS: Final = 18
 WITH_VECTOR_BYTES: Final = 20
 WITH_SEVERAL_VECTORS: Final = 21
@@ -24,6 +24,7 @@ WITH_COORDINATES: Final = 23
 WITH_INDEXALL: Final = 24
 WITHOUT_CAPACITY: Final = 25
 WITH_RERANK: Final = 27
+WITH_QUANTIZATION: Final = 28
 """Since when there is something, or is not."""
 
 

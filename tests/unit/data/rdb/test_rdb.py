@@ -317,7 +317,7 @@ def test_a_damaged_payload_is_noticed() -> None:
     payload[3] ^= 1
     assert not is_intact(bytes(payload))
     assert not is_intact(b"")
-    newer = dump(b"x", DataConfig())[:-10] + b"\x0f\x00"
+    newer = dump(b"x", DataConfig())[:-10] + b"\x12\x00"
     assert not is_intact(newer + crc64(newer).to_bytes(8, "little"))
 
 
@@ -432,8 +432,8 @@ def test_any_flipped_bit_in_a_file_is_noticed() -> None:
 def test_other_files() -> None:
     with pytest.raises(BadFormat, match="not an RDB file"):
         list(read_file(io.BytesIO(b"SQLite format 3")))
-    with pytest.raises(BadFormat, match="RDB version 15"):
-        list(read_file(io.BytesIO(b"REDIS0015\xff")))
+    with pytest.raises(BadFormat, match="RDB version 18"):
+        list(read_file(io.BytesIO(b"REDIS0018\xff")))
 
 
 def test_hints_modules_and_empty_collections_are_passed_over() -> None:

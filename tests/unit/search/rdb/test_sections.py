@@ -120,6 +120,7 @@ HNSW = VectorForm(b"HNSW", b"FLOAT64", 3, b"COSINE", [(b"M", 8)])
         (25, (12, 0, 0, 3, 1, 0), VectorForm(b"FLAT", b"FLOAT32", 3, b"IP")),
         (26, (24, 2, 1, 500, 1, 3, 2, 0, 8, 200, 10, 0.01), HNSW),
         (27, (24, 2, 1, 500, 1, 3, 2, 0, 8, 200, 10, 0.01, 1), HNSW),
+        (29, (24, 2, 1, 500, 1, 3, 2, 0, 8, 200, 10, 0.01, 1, 10240, 1), HNSW),
         (27, (24, 2, 3, 500, 1, 3, 2, 0, 8, 32, 200, 0, 10, 0.01), VectorForm(b"SVS-VAMANA", b"FLOAT64", 3, b"COSINE")),
     ],
 )
@@ -135,8 +136,8 @@ def test_vectors_of_other_versions(version: int, numbers: tuple[float, ...], for
 
 
 def test_what_is_left_out() -> None:
-    found = read_section(types.INDEXES, 28, section(28, 2))
-    assert found is not None and found.left_out == ["indexes of search, in a form that is not known (28)"]
+    found = read_section(types.INDEXES, 30, section(30, 2))
+    assert found is not None and found.left_out == ["indexes of search, in a form that is not known (30)"]
     found = read_section(types.INDEXES, 27, section(27, 2, language=29))
     assert found is not None and found.left_out == ["index i, whose language is not known"] and not found.entries
     assert read_section(b"other0000", 1, section(27, 2)) is None
