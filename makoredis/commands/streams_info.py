@@ -9,6 +9,7 @@ from makoredis.commands.registry import command
 from makoredis.commands.stream_arguments import entry_reply, sorted_consumers
 from makoredis.commands.stream_lag import lag
 from makoredis.commands.streams_groups import no_such_group
+from makoredis.commands.streams_producers import expiry_ms
 from makoredis.data.access import Access
 from makoredis.data.values import Stream
 from makoredis.data.values.stream import ID_MAX, id_text
@@ -87,7 +88,7 @@ def _producer_fields(access: Access, stream: Stream) -> list[tuple[Reply, Reply]
     producers = stream.producers
     if producers is None:
         return []
-    producer_count, record_count = producers.live_counts(access.now_ms)
+    producer_count, record_count = producers.live_counts(expiry_ms(access))
     return [
         (b"idmp-duration", producers.duration_seconds),
         (b"idmp-maxsize", producers.size_max),

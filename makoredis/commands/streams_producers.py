@@ -21,6 +21,9 @@ from resp.replies import OK, Reply
 
 FORGOTTEN_AT_ONCE = 16
 """Each addition removes up to this many expired records, which is more than it makes."""
+GRACE_MS = 1300
+"""A record counts for this much longer than its stream's duration. Redis removes expired records once a second, and
+as a replica it refuses a new record for an idempotent id until then. The rest allows for its clock and its load."""
 _LIMITS = {b"IDMP-DURATION": (DURATION_MAX_SECONDS, "seconds"), b"IDMP-MAXSIZE": (SIZE_MAX, "entries")}
 _WORD = 2**64 - 1
 
@@ -38,9 +41,15 @@ def automatic_id(fields: Sequence[bytes]) -> bytes:
     return struct.pack("<QQ", *[(total ^ (other << 1 | other >> 63)) & _WORD for total, other in zip(sums, xors[::-1])])
 
 
+def expiry_ms(access: Access) -> int:
+    """Returns the time by which a transaction judges whether a record has expired."""
+    return max(0, access.now_ms - GRACE_MS)
+
+
 def duplicate_of(access: Access, key: bytes, stream: Stream, producer: bytes, idempotent_id: bytes) -> StreamId | None:
     """Returns the entry that an idempotent id has already added, and counts the duplicate."""
-    id = None if stream.producers is None else stream.producers.find(producer, idempotent_id, access.now_ms)
+    producers = stream.producers
+    id = None if producers is None else producers.find(producer, idempotent_id, expiry_ms(access))
     if id is not None:
         access.apply(StreamCountDuplicate(access.database.id, key))
     return id
@@ -62,8 +71,8 @@ def remember(access: Access, key: bytes, producer: bytes, idempotent_id: bytes, 
 
 def forget_expired(access: Access, key: bytes, stream: Stream) -> None:
     """Removes some of a stream's expired records."""
-    if stream.producers is not None and stream.producers.has_expired(access.now_ms):
-        access.apply(StreamForget(access.database.id, key, access.now_ms, FORGOTTEN_AT_ONCE))
+    if stream.producers is not None and stream.producers.has_expired(expiry_ms(access)):
+        access.apply(StreamForget(access.database.id, key, expiry_ms(access), FORGOTTEN_AT_ONCE))
 
 
 def _existing(access: Access, key: bytes) -> Stream:

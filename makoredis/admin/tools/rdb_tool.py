@@ -5,13 +5,14 @@ is as durable as any write. `rdb_import` and `export` do the work.
 """
 
 import argparse
+from functools import partial
 from pathlib import Path
 
 from makoredis.admin.options.arguments import file as local_file
 from makoredis.admin.tools.aof_import import import_parts, parts_at
 from makoredis.admin.tools.key_tools import add_server_options, address_of, carry_out, compare_kind
 from makoredis.client.wire import Address, Failed
-from makoredis.copying.from_redis.export import BACKUP_SECONDS, counts_text, export_file
+from makoredis.copying.from_redis.export import BACKUP_SECONDS, counts_text, export_file, fit_to_redis
 from makoredis.copying.from_redis.rdb_import import CommandsFollow, import_contents
 
 
@@ -24,7 +25,8 @@ def main(arguments: list[str]) -> int:
         if options.action == "import":
             return import_file(address_of(options), path, replaces=options.replace)
         seconds = BACKUP_SECONDS if options.timeout is None else options.timeout
-        return export_file(address_of(options), path, pauses=options.pause, seconds=seconds)
+        fit = partial(fit_to_redis, options.redis_version)
+        return export_file(address_of(options), path, pauses=options.pause, seconds=seconds, fit=fit)
 
     return carry_out(run, options.file)
 
@@ -44,6 +46,8 @@ def _parser() -> argparse.ArgumentParser:
             action.add_argument("--replace", action="store_true", help="overwrite existing keys")
         else:
             action.add_argument("--pause", action="store_true", help="pause writes, for one moment without a backup")
+            reader = "8.8 if the file is for Redis 8.8 or later, otherwise 7.0; only some streams need it"
+            action.add_argument("--redis-version", choices=("7.0", "8.8"), help=reader)
     return parser
 
 

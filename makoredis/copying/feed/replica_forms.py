@@ -19,6 +19,7 @@ from makoredis.data.config import DataConfig
 from makoredis.data.copying import copy_value
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb import types
+from makoredis.data.rdb.encode_stream import crashes_redis_8_8, for_redis_8_8
 from makoredis.data.rdb.payload import dump, restore
 from makoredis.data.values import Array, Hash, ModuleValue, Stream, Value
 from makoredis.search.catalog import name_of_entry
@@ -95,6 +96,8 @@ class ReplicaForms:
             older = cast(Stream, copy_value(value))
             older.downgrade()
             return older
+        if isinstance(value, Stream) and self._version >= REDIS_8_8 and crashes_redis_8_8(value):
+            return for_redis_8_8(value)
         if isinstance(value, Hash) and value.deadlines is not None and value.deadlines.by_name:
             return value if self._takes(FIELD_DEADLINES, key, "the deadline of a field") else Hash(dict(value.fields))
         return value
@@ -114,7 +117,7 @@ class ReplicaForms:
             self._commands.add(name)
             if "." in name:
                 report("warning", f"a replica needs {name} or it drops whole transactions; see `makoctl wait-replica`")
-        if name == "RESTORE" and words[2][0] == types.STREAM_5 and self._version < REDIS_8_8:
+        if name == "RESTORE" and words[2][0] == (types.STREAM_5 if self._version < REDIS_8_8 else types.STREAM_2):
             words[2] = dump(cast(Stream, self._value(words[0], restore(words[2]))), DataConfig(), compressible_bytes=0)
         if name == "PUBLISH" and words[0] == RECEIPT_CHANNEL:
             receipt = Receipt(words[1], ts, self._databases, sorted(self._commands), sorted(self._warned)[:10])

@@ -33,13 +33,15 @@ from makoredis.copying.loader.backup_file import BackupFile, NotABackup, damaged
 from makoredis.copying.loader.download import PIECE_SECONDS_MIN, begin_backup, download
 from makoredis.copying.loader.requests import field_deadlines
 from makoredis.copying.loader.target import as_dict
-from makoredis.copying.loader.to_rdb import convert
+from makoredis.copying.loader.to_rdb import Fit, convert, unchanged
 from makoredis.copying.new_file import written_beside
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
+from makoredis.data.rdb.encode_stream import crashes_redis_8_8, for_redis_8_8
 from makoredis.data.rdb.file import FileWriter
 from makoredis.data.rdb.payload import restore
-from makoredis.data.rdb.types import HASH_DEADLINES
+from makoredis.data.rdb.types import HASH_DEADLINES, STREAM_2
+from makoredis.data.values import Stream, Value
 from makoredis.search.catalog import definitions as indexes_of
 from makoredis.search.catalog import dictionaries
 from makoredis.server.state.takeovers import released
@@ -72,7 +74,24 @@ def counts_text(keys: int, libraries: int, catalog: Mapping[bytes, bytes]) -> st
     return " and ".join(filter(None, (", ".join(texts[:-1]), texts[-1])))
 
 
-def export_file(address: Address, path: Path, *, pauses: bool, seconds: float = BACKUP_SECONDS) -> str:
+def fit_to_redis(version: str | None, key: bytes, value: Value) -> Value:
+    """Gives a stream the form of the oldest Redis that has to read it, where no form is safe for all versions.
+
+    Raises: Failed if that version is not known.
+    """
+    if version == "7.0" or not isinstance(value, Stream) or not crashes_redis_8_8(value):
+        return value
+    if version is None:
+        raise Failed(
+            f"nothing was exported: the stream {shown(key)} has a string whose length Redis 7.0 and 8.8 encode "
+            "differently; pass --redis-version 8.8 for Redis 8.8 or later, and 7.0 for any other server"
+        )
+    return for_redis_8_8(value)
+
+
+def export_file(
+    address: Address, path: Path, *, pauses: bool, seconds: float = BACKUP_SECONDS, fit: Fit = unchanged
+) -> str:
     """Writes all keys and function libraries of a server to a file, which replaces an older one when it is whole.
 
     Args:
@@ -92,8 +111,8 @@ def export_file(address: Address, path: Path, *, pauses: bool, seconds: float = 
             definitions = Keyspace(1)
             definitions.libraries.update((b"%d" % number, each) for number, each in enumerate(libraries_of(wire)))
             definitions.catalog.update(catalog_of(wire))
-            converted = _from_backup(wire, file, path.parent, seconds, pauses)
-            text, left_out = converted or (_key_by_key(wire, file, definitions), [])
+            converted = _from_backup(wire, file, path.parent, seconds, pauses, fit)
+            text, left_out = converted or (_key_by_key(wire, file, definitions, fit), [])
             file.flush()
             os.fsync(file.fileno())
     finally:
@@ -112,7 +131,7 @@ def _check_whole(wire: Wire) -> None:
 
 
 def _from_backup(
-    wire: Wire, file: IO[bytes], folder: Path, seconds: float, is_paused: bool
+    wire: Wire, file: IO[bytes], folder: Path, seconds: float, is_paused: bool, fit: Fit
 ) -> tuple[str, list[str]] | None:
     """Returns what was exported and what was left out; None if the user may not take a backup, or the node cannot."""
     progress = Progress(sys.stderr, 0)
@@ -136,7 +155,7 @@ def _from_backup(
             return None
         try:
             backup = BackupFile(stored)
-            count = convert(backup, file, REDIS_VERSION, show, compresses=compresses)
+            count = convert(backup, file, REDIS_VERSION, show, compresses=compresses, fit=fit)
         except NotABackup as error:
             raise Failed(f"the node sent an invalid backup: {error}") from None
         finally:
@@ -145,13 +164,13 @@ def _from_backup(
     return counts_text(count, len(definitions.libraries), definitions.catalog), damaged_texts(backup.damaged)
 
 
-def _key_by_key(wire: Wire, file: IO[bytes], definitions: Keyspace) -> str:
+def _key_by_key(wire: Wire, file: IO[bytes], definitions: Keyspace, fit: Fit) -> str:
     """Returns what was exported."""
     _check_has_all(wire)
     wire.ask_all([(b"CLIENT", b"NO-TOUCH", b"ON")])  # without that right, the keys count as used
     writer = FileWriter(file, DataConfig())
     write_head(writer, definitions, origin_of(REDIS_VERSION))
-    count = _dump_keys(wire, writer)
+    count = _dump_keys(wire, writer, fit)
     return counts_text(count, len(definitions.libraries), definitions.catalog)
 
 
@@ -207,13 +226,16 @@ def _renew(wire: Wire, held_at: float, is_over: Event, has_lapsed: Event) -> Non
         held_at = renewed_at
 
 
-def _dump_keys(wire: Wire, writer: FileWriter) -> int:
+def _dump_keys(wire: Wire, writer: FileWriter, fit: Fit) -> int:
     sizes, count = database_sizes(wire), 0
     progress = Progress(sys.stderr, sum(sizes.values()))
     try:
         for db in sizes:
             for key, payload, deadline_ms in _entries(wire, db):
-                writer.put_payload(db, key, payload, deadline_ms)
+                if payload[0] == STREAM_2:
+                    writer.put(db, key, fit(key, restore(payload)), deadline_ms)
+                else:
+                    writer.put_payload(db, key, payload, deadline_ms)
                 count += 1
                 progress.show(count, f"{count:,} keys exported")
     finally:

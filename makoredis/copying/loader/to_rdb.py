@@ -10,21 +10,36 @@ from collections.abc import Callable, Iterator
 from typing import IO
 
 from makoredis.copying.loader.backup_file import BackupFile, NotABackup, incomplete_text
-from makoredis.data.values import Hash
+from makoredis.data.values import Hash, Value
 from makoredis.server.state.takeovers import TAKEOVERS, release, takeovers_of
 from makoredis.server.transfer.rdb_file import Key, keys_in_memory, origin_of, write_file
 
+Fit = Callable[[bytes, Value], Value]
+"""Returns the value to write for a key."""
+
+
+def unchanged(key: bytes, value: Value) -> Value:
+    return value
+
 
 def convert(
-    backup: BackupFile, file: IO[bytes], version: bytes, show: Callable[[int], object] = int, *, compresses: bool = True
+    backup: BackupFile,
+    file: IO[bytes],
+    version: bytes,
+    show: Callable[[int], object] = int,
+    *,
+    compresses: bool = True,
+    fit: Fit = unchanged,
 ) -> int:
     """Writes the lowest version of the format that holds the data. Returns the number of keys.
 
     Args:
         show: is told now and then how many keys are written.
+        fit: adapts each value to the server that the file is for.
     Raises: NotABackup, OSError.
     """
-    return write_file(file, backup.definitions(), _live_keys(backup, show), origin_of(version), compresses=compresses)
+    keys = ((db, key, fit(key, value), deadline_ms) for db, key, value, deadline_ms in _live_keys(backup, show))
+    return write_file(file, backup.definitions(), keys, origin_of(version), compresses=compresses)
 
 
 def _live_keys(backup: BackupFile, show: Callable[[int], object]) -> Iterator[Key]:

@@ -1,12 +1,14 @@
 """Streams → RDB, in the version that Redis 7.0 reads. It does not have the time when a consumer was last active.
 
-A stream with producers or released entries gets the version of Redis 8.8 instead.
+A stream with producers or released entries gets the version of Redis 8.8 instead. The two versions also differ in
+how they end a string of a disputed length (`listpack`), and a stream has no form that avoids those.
 """
 
 from collections.abc import Iterator
 from itertools import groupby
 from operator import itemgetter
 
+from makoredis.data.copying import copy_value
 from makoredis.data.rdb import listpack
 from makoredis.data.rdb.types import STREAM_2, STREAM_5, STREAM_SAME_FIELDS
 from makoredis.data.rdb_io.writer import Writer
@@ -25,17 +27,37 @@ def stream_type(stream: Stream) -> int:
     return STREAM_5 if stream.needs_redis_8_8() else STREAM_2
 
 
+def crashes_redis_8_8(stream: Stream) -> bool:
+    """Returns whether a stream is written in the older version, with a string that Redis 8.8.0 cannot read there."""
+    if stream.needs_redis_8_8():
+        return False
+    for node in stream.all_nodes():
+        entries = node.read(0, node.count) if len(node.data) >= listpack.DISPUTED_MIN else []
+        if listpack.has_disputed(node.names) or any(listpack.has_disputed(fields) for _, fields in entries):
+            return True
+    return False
+
+
+def for_redis_8_8(stream: Stream) -> Stream:
+    """Returns a copy of such a stream that is written in the newer version. Redis's default limits make it so."""
+    copy = copy_value(stream)
+    assert isinstance(copy, Stream)
+    copy.producers = Producers(DURATION_DEFAULT_SECONDS, SIZE_DEFAULT)
+    return copy
+
+
 def write_stream(writer: Writer, stream: Stream) -> None:
     """Writes nodes, facts, groups. Deleted entries leave no trace in the nodes."""
     writer.length(stream.node_count())
+    is_new = stream.needs_redis_8_8()
     for node in stream.all_nodes():
-        write_node(writer, node)
+        write_node(writer, node, is_new)
     write_stream_end(writer, stream)
 
 
-def write_node(writer: Writer, node: Node) -> None:
+def write_node(writer: Writer, node: Node, is_new: bool) -> None:
     writer.string(_id_bytes(node.key))
-    writer.string(listpack.encode(_elements(node)))
+    writer.string(listpack.encode(_elements(node), is_of_redis_8_8=is_new))
 
 
 def write_stream_end(writer: Writer, stream: Stream) -> None:

@@ -25,7 +25,8 @@ _SIZE_ESTIMATE_OVERHEAD: Final = 8
 """What Redis reckons an element to take besides its data when it asks whether a list's node is full."""
 DISPUTED_MIN: Final = 16_378
 _DISPUTED_LENGTHS: Final = (DISPUTED_MIN, 2_097_146, 268_435_450)
-"""Redis 7.0 gives such a string a longer trailer than Redis 8.8 and Valkey 9.1 do, which refuse that one."""
+"""The first releases of Redis 8.8 and 8.10 and of Valkey 9.1 give such a string a shorter trailer than all others do.
+They crash on the longer one. Later releases of Redis read the shorter one too, in data of RDB version 14 or 15."""
 
 _HEADER: Final = Struct("<IH")
 _NINE: Final = ord("9")
@@ -36,9 +37,23 @@ def has_disputed(texts: Iterable[bytes]) -> bool:
     return any(len(text) in _DISPUTED_LENGTHS for text in texts)
 
 
-def encode(elements: Iterable[bytes | int]) -> bytes:
+def encode(elements: Iterable[bytes | int], *, is_of_redis_8_8: bool = False) -> bytes:
     """A listpack of the elements, as Redis would build it by appending them."""
+    if is_of_redis_8_8:
+        return _finished([_entry_of_redis_8_8(element) for element in elements])
     return _finished([_entry(element) for element in elements])
+
+
+def _entry_of_redis_8_8(element: bytes | int) -> bytes:
+    if isinstance(element, int) or len(element) not in _DISPUTED_LENGTHS:
+        return _entry(element)
+    data = _encode_string(element)
+    return data + _shortened(_trailer(len(data)))
+
+
+def _shortened(trailer: bytes) -> bytes:
+    """Returns the other trailer of a disputed string, which lacks the leading zero."""
+    return BYTE[127] + trailer[2:]
 
 
 def encode_nodes(elements: Iterable[bytes], list_max_listpack_size: int) -> list[tuple[int, bytes]]:
@@ -139,7 +154,7 @@ def decode(pack: bytes) -> list[bytes | int]:
             continue
         trailer = _trailer(size)
         if trailer[0] == 0 and pack[at + size] != 0:
-            trailer = BYTE[127] + trailer[2:]  # the shorter form for `_DISPUTED_LENGTHS`
+            trailer = _shortened(trailer)
         after = at + size + len(trailer)
         if after > end or pack[at + size : after] != trailer:
             raise BadFormat("listpack element that does not end where it says")

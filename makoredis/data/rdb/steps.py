@@ -34,7 +34,7 @@ def value_pieces(value: Value, space: Keyspace, compressible_bytes: int = 0) -> 
     elif isinstance(value, Stream):
         form, end = stream_type(value), Writer(compressible_bytes=0)
         write_stream_end(end, value)
-        steps = _stream(writer, value.node_count(), [*map(stream.copy_of, value.nodes)], end.out)
+        steps = _stream(writer, value.node_count(), [*map(stream.copy_of, value.nodes)], end.out, form)
     else:
         form, steps = _collection(writer, value)
     return form, chain(_take(writer, space), _pieces(writer, steps, space))
@@ -105,9 +105,9 @@ def _sorted_set(writer: Writer, members: list[bytes], scores: list[float]) -> It
         yield
 
 
-def _stream(writer: Writer, node_count: int, runs: list[stream.Run], end: bytearray) -> Iterator[None]:
+def _stream(writer: Writer, node_count: int, runs: list[stream.Run], end: bytearray, form: int) -> Iterator[None]:
     writer.length(node_count)
     for node in chain.from_iterable(map(stream.nodes_of, runs)):
-        write_node(writer, node)
+        write_node(writer, node, form == types.STREAM_5)
         yield
     writer.raw(end)

@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from makoredis.commands.registry import load
+from makoredis.commands.streams_producers import GRACE_MS
 from makoredis.copying.feed.feed import Change
 from makoredis.copying.feed.replica_forms import ReplicaForms, Unsupported
 from makoredis.copying.feed.translation import commands_of
@@ -39,11 +40,11 @@ class Shard:
         return self.space.by_id[0].get(key)
 
 
-def test_an_id_counts_for_the_duration_and_outlives_its_entry():
+def test_an_id_counts_until_redis_has_forgotten_it_and_outlives_its_entry():
     shard = Shard()
     first = shard("XADD k IDMP p i * f v")
     shard("XTRIM k MAXLEN 0")
-    shard.now_ms += 99_999
+    shard.now_ms += 99_999 + GRACE_MS
     assert shard("XADD k IDMP p i * f v") == first and shard("XLEN k") == 0
     shard.now_ms += 1
     assert shard.value().producers.live_counts(shard.now_ms) == (0, 0)
@@ -55,8 +56,8 @@ def test_producers_that_come_and_go_leave_nothing_behind():
     for number in range(1000):
         shard(f"XADD k IDMP p{number} i MAXLEN 1 * f v")
         shard.now_ms += 1000
-    assert len(shard.value().producers) == 100
-    shard.now_ms += 100_000
+    assert len(shard.value().producers) == 102
+    shard.now_ms += 100_000 + GRACE_MS
     for _ in range(7):
         shard("XADD k MAXLEN 1 * f v")
     assert len(shard.value().producers) == 0 and sizes.memory_bytes(shard.value()) < 10_000
