@@ -6,7 +6,7 @@ A measurement that is missing or failed its check shows as a dash.
 from collections.abc import Callable, Iterable
 from itertools import groupby
 from pathlib import Path
-from statistics import mean
+from statistics import geometric_mean, mean
 
 import msgspec
 
@@ -261,7 +261,7 @@ class Figures:
             "memory_keys": str(self.summary.memory_keys),
             "memory_count": f"{self.summary.memory_keys:,}",
             "memory_table": costs.memory_table(sizes) if sizes else MISSING,
-            "memory_ratio": span(f"{own / max(other, 1):.1f}" for own, other, *_ in sizes.values())
+            "memory_density": span(f"{other / max(own, 1):.1f}" for own, other, *_ in sizes.values())
             if sizes
             else MISSING,
             "packed_table": table(("collection", "makoredis", REDIS), rows) if rows else MISSING,
@@ -269,9 +269,10 @@ class Figures:
 
     def _features(self) -> Values:
         found = self.summary.features
+        speeds = [other / own for own, other in found.values() if other]
         return {
             "features_table": features.report(found) if found else MISSING,
-            "features_summary": features.summary(found) or MISSING,
+            "features_speed": f"{geometric_mean(speeds):.2f}" if speeds else MISSING,
         }
 
     def _simulated(self) -> Values:

@@ -67,7 +67,7 @@ def test_the_readmes_sentences_have_the_ratios_of_its_table(tmp_path):
     store(tmp_path / "results", Summary("makobench suite"), disks=headline())
     readme = generate(tmp_path / "results", tmp_path / "docs", "README.md")
     assert "second | 1.0 / 1.0 | 0.5 / 1.0 | 0.51 / 1.02 | 0.2 / 0.2 | 0.2 / 0.4 | 0.90 / 1.80 |" in readme
-    for text in ("node has 0.51 to 0.56 times", "it has 1.02 to 1.12", "have 0.90 to 10.50", "have 1.80 to 21.00"):
+    for text in ("keys | 0.51 to 0.56 | 1.02 to 1.12 |", "replicas | 0.90 to 10.50 | 1.80 to 21.00 |"):
         assert text in readme
 
 
@@ -77,7 +77,7 @@ def test_a_failed_measurement_costs_only_its_own_figures(tmp_path, failure):
     first, *others = headline()
     store(tmp_path / "results", Summary("makobench suite"), disks=[msgspec.structs.replace(first, **failure), *others])
     readme = generate(tmp_path / "results", tmp_path / "docs", "README.md")
-    assert "| – / 1.0 | 0.5 / 1.0 | – / 1.02 |" in readme and "node has – times" in readme and "1.02 to 1.12" in readme
+    assert "| – / 1.0 | 0.5 / 1.0 | – / 1.02 |" in readme and "keys | – | 1.02 to 1.12 |" in readme
 
 
 def test_a_repeated_experiment_replaces_only_its_figures_and_failures(tmp_path):
@@ -102,7 +102,7 @@ def test_the_pages_have_the_mean_of_the_features_and_the_range_of_memory(tmp_pat
     assert "| KEYS | 400.0 | 100.0 | 4.00 | | JSON.SET | 30.0 | no module |" in page
     assert "mean of 2 ratios is **2.00**. The highest are: KEYS, 4.0; GET, 1.0." in page
     readme = generate(tmp_path / "results", tmp_path / "docs", "README.md")
-    assert "[0.5 to 1.2 times the memory]" in readme and "**2.00**. The highest are: KEYS, 4.0; GET, 1.0." in readme
+    assert "[0.8 to 2.0 times as many]" in readme and "0.50 times as much work" in readme
 
 
 def test_the_leaders_cpu_time_is_shown_beside_that_of_all_nodes(tmp_path):

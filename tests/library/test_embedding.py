@@ -237,12 +237,12 @@ def test_a_write_without_a_reply_is_not_repeated(embedded):
 
 
 def test_the_examples_of_the_documentation(tmp_path):
-    """The last one uses the plugin's fixtures; the others are one program."""
+    """The last one uses the plugin's fixtures; the others are one program, which runs twice on its data."""
     *program, tests = re.findall(r"(?s)```python\n(.*?)```", DOCS.read_text(encoding="utf-8"))
     (tmp_path / "test_app.py").write_text(tests)
     options = ["-q", "-p", "makoredis.pytest_plugin", "-p", "no:cacheprovider", "--basetemp", "temp"]
     run = f"import os, pytest; os.environ['PYTEST_DISABLE_PLUGIN_AUTOLOAD'] = '1'; sys.exit(pytest.main({options}))"
-    assert "2 passed" in python(tmp_path, "\n".join([*program, run]))
+    assert "2 passed" in python(tmp_path, "\n".join([*program, *program, run]))
 
 
 @pytest.mark.long

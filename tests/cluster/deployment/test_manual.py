@@ -35,7 +35,7 @@ def test_getting_started_works_in_order(tmp_path: Path) -> None:
     try:
         for block in BLOCK.finditer(page):
             if block[1] == "python":
-                subprocess.run([sys.executable, "-c", block[2]], check=True, timeout=WAIT_SECONDS)
+                subprocess.run([sys.executable, "-c", 2 * block[2]], check=True, timeout=WAIT_SECONDS)
                 continue
             for step in steps_of(block[0]):
                 if any(map(READY.search, step.shown)):
