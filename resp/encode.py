@@ -46,6 +46,8 @@ _BULK_HEADERS: Final = tuple(b"$%d\r\n" % length for length in range(1024))
 _BULK_HEADERS_INNER: Final = tuple(b"\r\n$%d\r\n" % length for length in range(1024))
 _ARRAY_HEADERS: Final = tuple(b"*%d\r\n" % count for count in range(1024))
 _INTEGERS: Final = tuple(b":%d\r\n" % value for value in range(10_000))
+_FRAME_BYTES: Final = 4
+"""The shortest replies of RESP2 have this length."""
 _JOIN_COUNT_MIN: Final = 32
 """From this many elements on, an array of strings is joined at once; below, one by one is as fast."""
 _BLOCK_COUNT: Final = 512
@@ -72,6 +74,33 @@ def encode(reply: object, protocol: int) -> bytes:
     except KeyError:
         raise TypeError(f"{type(reply).__name__} is not a reply") from None
     return encoder(reply)
+
+
+def estimated_size(reply: object) -> int:
+    """Returns about how long `encode` would make a reply, without copying anything. A reply may repeat a value."""
+    if type(reply) is bytes:
+        return len(reply) + _FRAME_BYTES
+    if type(reply) is list:
+        size = _FRAME_BYTES
+        for item in reply:
+            size += len(item) + _FRAME_BYTES if type(item) is bytes else estimated_size(item)
+        return size
+    if reply is None or type(reply) is int or type(reply) is Double:
+        return _FRAME_BYTES
+    if type(reply) is tuple:
+        size = _FRAME_BYTES
+        for item in reply:
+            size += estimated_size(item)
+        return size
+    if type(reply) is Map:
+        return estimated_size(reply.pairs)
+    if type(reply) is SetReply:
+        return estimated_size(reply.members)
+    if type(reply) is Simple or type(reply) is Raw:
+        return len(reply.encoded)
+    if isinstance(reply, Error) or type(reply) is Verbatim:
+        return len(reply.text) + _FRAME_BYTES
+    return len(reply) + _FRAME_BYTES if type(reply) is bytearray else _FRAME_BYTES
 
 
 def encoder_table(protocol: int) -> EncoderTable:

@@ -17,6 +17,13 @@ class ClientError(Exception):
         self.text = text
 
 
+class ReplyTooLong(ClientError):
+    """A reply would exceed its client's limit. The command, or its whole block or script, is rolled back."""
+
+    def __init__(self) -> None:
+        super().__init__("ERR the reply would be too long; ask for less, or see maxmemory-clients")
+
+
 class CountedError(ClientError):
     """An error of a command in a script that the script passes on: it was counted when it arose."""
 

@@ -18,6 +18,9 @@ LEVEL_MIN: Final = 10
 PEER_PROOF: Final = 10
 DICTIONARIES: Final = 10
 
+REPLY_LIMITS: Final = 11
+"""A request tells its leaders how long its replies may be."""
+
 LEVEL_MAX: Final = 11
 """CONTRIBUTING.md says how to add a level."""
 

@@ -15,6 +15,7 @@ from makoredis.data.access import WRONG_TYPE, Access
 from makoredis.data.effects import Delete, PutValue
 from makoredis.data.encoding import encode_value
 from makoredis.data.values import Hash, List, Set, SortedSet
+from resp.encode import estimated_size
 from resp.numbers import parse_double
 
 NOT_DOUBLES = ClientError("ERR One or more scores can't be converted into double")
@@ -116,7 +117,15 @@ def _sort(access: Access, key: bytes, options: _Options) -> list[Any]:
     if not options.gets:
         return elements
     patterns = [_Pattern(text) for text in options.gets]
-    return [pattern.look_up(access, element) for element in elements for pattern in patterns]
+    found: list[bytes | None] = []
+    size = 0
+    for element in elements:
+        for pattern in patterns:
+            found.append(pattern.look_up(access, element))
+            if options.store is None:
+                size += estimated_size(found[-1])
+                access.check_reply(size)
+    return found
 
 
 def _as_they_are(access: Access, value: Sortable, start: int, stop: int, is_descending: bool) -> list[bytes]:

@@ -19,6 +19,7 @@ from makoredis.data.effects import StreamDeletePending, StreamPutConsumer, Strea
 from makoredis.data.values import Stream
 from makoredis.data.values.stream import StreamId, id_text, pack_id
 from makoredis.data.values.stream_group import NEVER_ACTIVE, UNKNOWN_READ, Group, incremented
+from resp.encode import estimated_size
 from resp.numbers import parse_integer
 from resp.replies import NULL_ARRAY, Reply
 
@@ -202,8 +203,13 @@ def xclaim(access: Access, key: bytes, name: bytes, consumer: bytes, idle_min: b
         delivered_ms = options.delivered_ms
     claim = _Claim(access, key, stream, name, group, consumer, idle_ms_min, delivered_ms, options.retry_count,
                    options.just_ids, {}, {}, [])  # fmt: skip
+    size = 0
     for id in ids:
+        count = len(claim.reply)
         claim.take(id, options.force)
+        if len(claim.reply) > count:
+            size += estimated_size(claim.reply[-1])
+            access.check_reply(size)
     claim.apply()
     return claim.reply
 

@@ -17,6 +17,7 @@ from makoredis.data.effects import StreamPutConsumer, StreamPutGroup, StreamPutP
 from makoredis.data.values import Stream
 from makoredis.data.values.stream import ID_MAX, StreamId, id_text, pack_id
 from makoredis.data.values.stream_group import NEVER_ACTIVE, Group, Reader, incremented
+from resp.encode import estimated_size
 from resp.replies import NULL_ARRAY, Map, Reply
 
 NEW_ENTRIES = b">"
@@ -56,6 +57,7 @@ def xread(access: Access, *words: bytes) -> Reply | WouldBlock:
     request = _parse("xread", words)
     starts = [_start(access, key, id) for key, id in zip(request.keys, request.ids)]
     found: list[tuple[Reply, Reply]] = []
+    size = 0
     for key, start in zip(request.keys, starts):
         stream = access.stream(key)
         if stream is not None and stream.last_entry_id > start:
@@ -64,6 +66,7 @@ def xread(access: Access, *words: bytes) -> Reply | WouldBlock:
                 count = delivered_count(stream, start + 1, count)
             elif stream.is_paged:
                 check_stream(access, stream, (start + 1, ID_MAX), count, False, is_reply=False)
+            size = _checked_size(access, size, found)
             entries = stream.range(start + 1, ID_MAX, count)
             found.append((key, entries_reply(entries)))
     if found:
@@ -73,6 +76,14 @@ def xread(access: Access, *words: bytes) -> Reply | WouldBlock:
     resolved = [id_text(start) for start in starts]
     argv = [b"XREAD", *words[: request.streams_at], *request.keys, *resolved]
     return WouldBlock(request.keys, request.timeout_ms, NULL_ARRAY, argv)
+
+
+def _checked_size(access: Access, size: int, found: list[tuple[Reply, Reply]]) -> int:
+    """Adds the last stream's part to a reply's size before another follows. Raises: ReplyTooLong."""
+    if len(found) > 0:
+        size += estimated_size(found[-1][1])
+        access.check_reply(size)
+    return size
 
 
 def _start(access: Access, key: bytes, id: bytes) -> StreamId:
@@ -95,11 +106,13 @@ def xreadgroup(access: Access, *words: bytes) -> Reply | WouldBlock:
     request = _parse("xreadgroup", words)
     after = [_history_start(access, key, request.group, id) for key, id in zip(request.keys, request.ids)]
     found: list[tuple[Reply, Reply]] = []
+    size = 0
     for key, start in zip(request.keys, after):
         stream = access.stream(key)
         assert stream is not None
         group = stream.groups[request.group]
         if start is not None:
+            size = _checked_size(access, size, found)
             _touch_consumer(access, key, group, request, is_served=False)
             found.append((key, _deliver_again(access, key, stream, group, request, start)))
             continue
@@ -110,6 +123,7 @@ def xreadgroup(access: Access, *words: bytes) -> Reply | WouldBlock:
         if has_new:
             entries += _deliver(access, key, stream, group, request, max(0, request.count - len(idle)))
         if entries:
+            size = _checked_size(access, size, found)
             found.append((key, entries))
     if found:
         return _per_stream(access, found)

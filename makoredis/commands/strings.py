@@ -218,12 +218,14 @@ def _parse_getex_options(options: tuple[bytes, ...]) -> tuple[bytes, bytes]:
 def mget(access: Access, *keys: bytes) -> list[Any]:
     read = access.get
     values: list[Any] = []
+    size = 0
     for key in keys:
         value = read(key)
-        if type(value) is bytearray:
-            values.append(bytes(value))
-        else:
-            values.append(value if type(value) is bytes else None)
+        found = value if type(value) is bytes else bytes(value) if type(value) is bytearray else None
+        values.append(found)
+        if found is not None:
+            size += len(found)
+            access.check_reply(size)
     return values
 
 

@@ -11,7 +11,7 @@ from random import Random
 from typing import Any, Final
 
 from makoredis.base.clock import HybridClock
-from makoredis.base.errors import ClientError, TooLarge
+from makoredis.base.errors import ClientError, ReplyTooLong, TooLarge
 from makoredis.data import events
 from makoredis.data.deadlines import Deadlines
 from makoredis.data.effects import Delete, Effect, ExchangeDatabases, HashDelete, PutValue, Undo
@@ -28,6 +28,10 @@ _Fields = list[bytes]
 """Within `Access`, `list` is a method."""
 FIELDS_AT_ONCE_MAX: Final = 32
 """A command deletes the expired fields of a hash that it uses if there are no more than this."""
+REPLY_BYTES_CEILING: Final = 2 << 30
+"""No reply but a single string is longer, whatever its client's limit."""
+_SCRIPT_REPLY_BYTES: Final = 256 << 20
+"""A script may read this much with one command, even if its client's limit is lower: it has so much memory."""
 WRONG_TYPE: Final = ClientError("WRONGTYPE Operation against a key holding the wrong kind of value")
 
 
@@ -50,6 +54,7 @@ class Access:
         notes_new: whether a key that comes into being is worth a notification (the class is wanted).
         notes_misses: whether a read of a missing key is worth a notification (a reading command; the class is wanted).
         counts_lookups: whether the present command reads, so that its lookups add to `hits` and `misses`.
+        reply_room: how many bytes the present command's reply may have (`check_reply`).
         may_block: whether a blocking command may wait (not inside MULTI or a script).
         may_stream: whether a long range may be read after its command has returned (`commands.long_ranges`).
         unnamed: where keys have to be locked: those that were used though no command names them. None: never mind.
@@ -79,6 +84,7 @@ class Access:
         "now_ms",
         "number",
         "protocol",
+        "reply_room",
         "rng",
         "space",
         "undo",
@@ -105,6 +111,7 @@ class Access:
         self.lacks_key_order = False
         self.may_await_index = False
         self.lacks_index = False
+        self.reply_room = REPLY_BYTES_CEILING
         self.may_block = False
         self.may_stream = False
         self.in_script = False
@@ -117,6 +124,15 @@ class Access:
     def read_clock(self, clock: HybridClock, wall_us: int) -> None:
         """Gives the transaction its time."""
         self.clock, self.now_ms = clock, clock.read_ms(wall_us)
+
+    def check_reply(self, size: int) -> None:
+        """Raises ReplyTooLong if the present command's reply may not have a size.
+
+        Every reply is checked before it is encoded. A handler that copies a value for each of its arguments, which may
+        all be the same, also calls this as it goes.
+        """
+        if size > self.reply_room and (not self.in_script or size > _SCRIPT_REPLY_BYTES):
+            raise ReplyTooLong
 
     # -- reading
 

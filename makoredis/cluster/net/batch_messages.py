@@ -28,6 +28,8 @@ class BatchedRequest(Wire):
     """With `address`, the client for the slow log; from feature level 6 on."""
     seed: int = 0
     """See `Request.seed`; from feature level 9 on."""
+    reply_bytes_max: int = 0
+    """See `Request.reply_bytes_max`; from feature level 11 on."""
 
 
 class RequestOptions(Wire):

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 import msgspec
 
-from makoredis.base.errors import ClientError
+from makoredis.base.errors import ClientError, ReplyTooLong
 from makoredis.commands.arguments import int64, wrong_arity
 from makoredis.commands.json.arguments import NO_DOCUMENT, NO_PATH, document, json, query, text
 from makoredis.commands.json.path import Query, parse_query
@@ -48,19 +48,20 @@ def expanded(value: Json, is_deep: bool) -> Any:
     return Map([(name.encode(), expanded(member, True)) for name, member in value.items()])
 
 
-def check_size(size: int) -> None:
-    """Raises: ClientError if a reply would be too long."""
+def _check_size(access: Access, size: int) -> None:
+    """Raises: ClientError if a reply would be too long for its client, or a text for a string."""
+    access.check_reply(size)
     if size > _REPLY_BYTES_MAX:
         raise ClientError("ERR the reply would be too long")
 
 
-def _texts(values: list[Json]) -> list[bytes]:
+def _texts(access: Access, values: list[Json]) -> list[bytes]:
     """Each value as text. Raises: ClientError if they are too long: what is nested is there again and again."""
     texts, size = [], 0
     for value in values:
         texts.append(encode(value))
         size += len(texts[-1])
-        check_size(size)
+        _check_size(access, size)
     return texts
 
 
@@ -89,19 +90,19 @@ def json_get(access: Access, key: bytes, *options: bytes) -> Reply:
     if found is None:
         return None
     if reply_format != b"STRING":
-        return _expanded_results(queries, found, reply_format == b"EXPAND")
+        return _expanded_results(access, queries, found, reply_format == b"EXPAND")
     is_legacy = all(each.is_legacy for each in queries)
     results: dict[str, bytes] = {}
     size = 0
     for each in queries:
         if each.text not in results:
-            results[each.text] = _result(each, found, is_legacy)
+            results[each.text] = _result(access, each, found, is_legacy)
             size += len(results[each.text])
-            check_size(size)
+            _check_size(access, size)
     if len(queries) == 1:
-        return _laid_out(results[queries[0].text], layout)
+        return _laid_out(access, results[queries[0].text], layout)
     members = [b"%b:%b" % (encode(path), result) for path, result in results.items()]
-    return _laid_out(b"{%b}" % b",".join(members), layout)
+    return _laid_out(access, b"{%b}" % b",".join(members), layout)
 
 
 _OPTIONS: Final = (b"INDENT", b"NEWLINE", b"SPACE", b"FORMAT")
@@ -116,28 +117,28 @@ def _reply_format(access: Access, word: bytes) -> bytes:
     return word
 
 
-def _result(path: Query, found: Document, is_legacy: bool) -> bytes:
+def _result(access: Access, path: Query, found: Document, is_legacy: bool) -> bytes:
     """All that a path leads to or computes; with the older kind of paths, the first. Raises: ClientError."""
     values = path.values(found)
     if not is_legacy or path.path is None:
-        return b"[%b]" % b",".join(_texts(values))
+        return b"[%b]" % b",".join(_texts(access, values))
     if not values:
         raise NO_PATH
     return encode(values[0])
 
 
-def _expanded_results(paths: list[Query], found: Document, is_deep: bool) -> list[Any]:
+def _expanded_results(access: Access, paths: list[Query], found: Document, is_deep: bool) -> list[Any]:
     results: list[Any] = []
     size = 0
     for path in paths:
         values = path.values(found)
-        size += sum(map(len, _texts(values)))  # that is about as long
-        check_size(size)
+        size += sum(map(len, _texts(access, values)))  # that is about as long
+        _check_size(access, size)
         results.append([expanded(value, is_deep) for value in values])
     return results
 
 
-def _laid_out(text: bytes, layout: dict[bytes, bytes]) -> bytes:
+def _laid_out(access: Access, text: bytes, layout: dict[bytes, bytes]) -> bytes:
     """A text with INDENT, NEWLINE and SPACE where they belong, if any was given."""
     if not layout:
         return text
@@ -151,14 +152,20 @@ def _laid_out(text: bytes, layout: dict[bytes, bytes]) -> bytes:
 
     formatted = msgspec.json.format(text, indent=1)
     spaces, lines = formatted.count(b" "), formatted.count(b"\n")
-    check_size(len(formatted) + lines * len(newline) + spaces * max(len(indent), len(space)))
+    _check_size(access, len(formatted) + lines * len(newline) + spaces * max(len(indent), len(space)))
     return _LAYOUT.sub(replace, formatted)
 
 
 @command("JSON.MGET", "Returns what is at a path of several JSON documents, as text.")
 def json_mget(access: Access, *arguments: bytes) -> Reply:
     *keys, path = arguments
-    return [_get_leniently(access, key, text(path)) for key in keys]
+    texts: list[bytes | None] = []
+    size = 0
+    for key in keys:
+        texts.append(_get_leniently(access, key, text(path)))
+        size += len(texts[-1] or b"")
+        access.check_reply(size)
+    return texts
 
 
 def _get_leniently(access: Access, key: bytes, path: str) -> bytes | None:
@@ -166,7 +173,9 @@ def _get_leniently(access: Access, key: bytes, path: str) -> bytes | None:
     try:
         where = parse_query(path)
         found = document(access, key)
-        return None if found is None else _result(where, found, where.is_legacy)
+        return None if found is None else _result(access, where, found, where.is_legacy)
+    except ReplyTooLong:
+        raise
     except ClientError as error:
         error.__traceback__ = None  # a constant would keep the frames of every call
         return None
@@ -179,7 +188,7 @@ def json_resp(access: Access, key: bytes, *options: bytes) -> Reply:
     if found is None:
         return None
     values = where.values(found)
-    _texts(values)  # that is about as long
+    _texts(access, values)  # that is about as long
     if not where.is_legacy or where.path is None:
         return [_as_resp(value) for value in values]
     if not values:

@@ -23,6 +23,7 @@ from typing import Any, Final, NoReturn, Protocol
 
 from lupa import lua51
 
+from makoredis.base.errors import ReplyTooLong
 from makoredis.base.record import record
 from makoredis.commands.lua import crossing
 from makoredis.commands.lua.run import ScriptRun
@@ -130,6 +131,7 @@ class _Bridge:
             b"random_state": self.random_state,
             b"fetch": self.fetch,
             b"keep": self.keep,
+            b"may_return": self.may_return,
             b"register": self.register,
             b"keep_library_frames": keep_library_frames,
             b"sha1hex": _sha1hex,
@@ -227,6 +229,12 @@ class _Bridge:
         if is_first:
             self.kept = []  # an error may have ended what was given before
         self.kept.extend(tokens)
+
+    def may_return(self, size: int) -> bool:
+        """Returns whether the client may get a result of this many bytes. Otherwise the run fails."""
+        if self.run is not None and size > self.run.reply_room():
+            self.failure = ReplyTooLong()
+        return self.failure is None
 
     def register(self, handle: int, name: bytes, description: bytes | None, flags: bytes) -> bytes | None:
         assert self.declare is not None

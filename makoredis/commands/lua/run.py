@@ -239,6 +239,10 @@ class ScriptRun:
         """To roll back to, for as long as a full shard may still refuse the run."""
         self.has_written = False
 
+    def reply_room(self) -> int:
+        """Returns how many bytes the script's result may have."""
+        return self._access.reply_room
+
     def renew(self, access: Access) -> bool:
         """Makes this the run of another script, if nothing has to be looked at there either."""
         if self._access is not access or (self._surroundings is not None and not self._surroundings.is_plain()):

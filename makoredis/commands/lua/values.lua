@@ -29,10 +29,12 @@ local PASSED_ON = kinds.PASSED_ON
 local CHUNK_TOKENS, GIVEN_TOKENS = core.chunk_tokens, core.given_tokens
 -- Deeper results end in an error instead, as they do in redis-server where its C stack ends.
 local DEPTH_MAX = core.result_depth_max
+-- A table may repeat one string, which Python copies each time. So the host is asked before a longer result crosses.
+local UNCHECKED_BYTES = 65536
 
 local error, type, unpack, next, rawget, getmetatable = error, type, unpack, next, rawget, debug.getmetatable
 local real_of = core.real_of
-local host_fetch, host_keep = core.host.fetch, core.host.keep
+local host_fetch, host_keep, host_may_return = core.host.fetch, core.host.keep, core.host.may_return
 local check_memory, abort = core.check_memory, core.abort
 
 -- replies of commands
@@ -301,7 +303,16 @@ function core.send(value)
   end
   local out = { unpack(EMPTY, 1, 32) } -- The nils reserve room: growing to 32 entries would rehash six times.
   local length = encode(out, 0, value, 0)
-  if length <= CHUNK_TOKENS then
+  local size = 0
+  for at = 1, length do
+    local token = out[at]
+    if type(token) == "string" then
+      size = size + #token
+    end
+  end
+  if size > UNCHECKED_BYTES and not host_may_return(size) then
+    return nil
+  elseif length <= CHUNK_TOKENS then
     return unpack(out, 1, length)
   end
   for first = 1, length, GIVEN_TOKENS do

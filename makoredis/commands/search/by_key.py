@@ -17,6 +17,7 @@ from makoredis.commands.search.words import MISSING, Words
 from makoredis.data.access import Access
 from makoredis.data.values import Hash
 from makoredis.search.definition import Definition, language_named, refuse_chinese
+from resp.encode import estimated_size
 from resp.numbers import strtod
 from resp.replies import OK, Reply, Simple
 
@@ -100,7 +101,13 @@ def ft_get(access: Access, index: bytes, key: bytes) -> Reply:
 @command("FT.MGET", "Returns the fields of several hashes that an index covers.")
 def ft_mget(access: Access, index: bytes, *keys: bytes) -> Reply:
     definition = definition_of(access, index)
-    return [_fields(access, definition, key) for key in keys]
+    found: list[Reply] = []
+    size = 0
+    for key in keys:
+        found.append(_fields(access, definition, key))
+        size += estimated_size(found[-1])
+        access.check_reply(size)
+    return found
 
 
 @command("FT.DEL", "Deletes a key, whether or not an index covers it.")

@@ -45,9 +45,11 @@ def command_docs(server: "Server", session: Client, *names: bytes) -> Reply:
 
 
 def _described(server: "Server", names: list[str], *, is_docs: bool) -> Map | list[Reply]:
+    """Builds each description once, however often it is named."""
+    found = {name: _docs(server, name) if is_docs else _info(server, name) for name in set(names)}
     if is_docs:
-        return Map([(name.lower().encode(), _docs(server, name)) for name in names])
-    return [_info(server, name) for name in names]
+        return Map([(name.lower().encode(), found[name]) for name in names])
+    return [found[name] for name in names]
 
 
 def _of_all(server: "Server", session: Client, *, is_docs: bool) -> Reply:

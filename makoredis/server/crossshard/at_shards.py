@@ -14,6 +14,7 @@ watches: its watches are checked with the others, but its commands wait for a la
 from collections.abc import Mapping
 from typing import Any, Final
 
+from makoredis.base.levels import REPLY_LIMITS
 from makoredis.base.record import wire_encode
 from makoredis.data.slot_table import SlotTable
 from makoredis.server.crossshard.member import Group, Member
@@ -26,6 +27,7 @@ from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.caller import ADMITTED, Caller
 from makoredis.server.sessions.request import NO_STOP, Request
+from makoredis.server.state.reply_limit import STEP_BYTES_MIN
 from makoredis.server.stats import lookups
 from makoredis.txn.messages import Part, WatchedKey
 from resp.replies import OK
@@ -141,6 +143,8 @@ class _Share:
         """See `RunPart`."""
         self.clients: dict[int, tuple[str, bytes]] = {}
         """See `RunPart`."""
+        self.reply_limits: dict[int, int] = {}
+        """See `RunPart`."""
         self.least = 0
         """How many belong to the group's first step, which has to be answered however long that is."""
         self.replies: list[bytes] = []
@@ -185,6 +189,11 @@ class Division:
     def _add(self, member: Member, least: int) -> None:
         request, shares = member.request, self._shares
         database, protocol = request.database, request.protocol
+        bytes_max = request.reply_bytes_max
+        if bytes_max and self.group.is_read_only:  # a read that needs more of one shard runs again in a workspace
+            bytes_max = max(bytes_max // len(member.divided), STEP_BYTES_MIN)
+        for shard in member.divided:
+            shares[shard].reply_limits[len(shares[shard].routes)] = bytes_max
         for at, shard in enumerate(member.places):
             route, argv = request.routes[at], request.commands[at]
             if request.switches is not None:
@@ -232,7 +241,9 @@ class Division:
             batch = message_of(scripting, [share.request])
             watched = watches.get(shard, [])
             reported = watched if group.is_shared else []  # a refusal would fail all members
-            operation = wire_encode(RunPart(batch, now_ms, least, False, share.positions, share.clients, reported))
+            rooms = share.reply_limits if scripting.node.levels.active >= REPLY_LIMITS else None
+            part = RunPart(batch, now_ms, least, False, share.positions, share.clients, reported, rooms)
+            operation = wire_encode(part)
             names = self._divided[shard] if group.is_shared else list(dict.fromkeys(self._divided[shard]))
             if is_independent:
                 parts[shard] = Part(operation, [], [], after_ts, False, names)

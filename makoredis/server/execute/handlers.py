@@ -4,9 +4,10 @@ import traceback
 from typing import Any, Final
 
 from makoredis.base import console
-from makoredis.base.errors import ClientError, Fatal, SubcommandError
+from makoredis.base.errors import ClientError, Fatal, ReplyTooLong, SubcommandError
 from makoredis.commands.arguments import wrong_arity
 from makoredis.data.access import Access
+from makoredis.server.execute.limits import SHORT_REPLY_BYTES
 from makoredis.server.execute.range_views import RangeViews
 from makoredis.server.lookup.reach import EXEC, MULTI, SCRIPT
 from makoredis.server.lookup.routes import Route, Routes
@@ -18,6 +19,7 @@ from makoredis.server.state.conditions import Conditions
 from makoredis.server.stats.counters import Stats
 from makoredis.server.stats.lookups import unpack
 from makoredis.server.stats.slow_commands import SlowCommands
+from resp.encode import estimated_size
 from resp.replies import Error
 
 INTERNAL_ERROR: Final = Error(b"ERR internal error, see the server's log")
@@ -43,15 +45,23 @@ class Handlers:
         self.conditions = conditions
         self.scripting = scripting
 
-    def call_here(self, session: Client, route: Route, argv: list[bytes]) -> Any:
-        """The reply to a command on the connection, the server, or this node's replica of the definitions."""
+    def call_here(self, session: Client, route: Route, argv: list[bytes], earlier_bytes: int = 0) -> Any:
+        """The reply to a command on the connection, the server, or this node's replica of the definitions.
+
+        Args:
+            earlier_bytes: the length of the replies before it in its block.
+        """
         if _is_from_subscriber(session, route):
             return _pong_to_subscriber(argv)
         try:
-            return self.run_here(session, route, argv)
+            reply = self.run_here(session, route, argv)
+            size = estimated_size(reply)
+            if size > SHORT_REPLY_BYTES and earlier_bytes + size > self.conditions.reply_limit.room_of(session):
+                raise ReplyTooLong
         except ClientError as error:
             route.failed += 1
             return self.stats.error_reply(as_sent(error, argv))
+        return reply
 
     def run_here(self, session: Client, route: Route, argv: list[bytes]) -> Any:
         """The same, but an error is raised and not counted."""
@@ -61,10 +71,10 @@ class Handlers:
         access.protocol = session.protocol
         return self.run(access, route, argv, session.caller)
 
-    def call_own(self, session: Client, route: Route, argv: list[bytes]) -> Any:
+    def call_own(self, session: Client, route: Route, argv: list[bytes], earlier_bytes: int = 0) -> Any:
         """`call_here` for a part of a transaction: what one command runs into must not end the rest."""
         try:
-            return self.call_here(session, route, argv)
+            return self.call_here(session, route, argv, earlier_bytes)
         except Fatal:
             raise
         except Exception:  # noqa: BLE001 - see above

@@ -2,7 +2,7 @@
 
 Invariants:
 * A step that cannot finish is rolled back alone, and its request stops there. Other requests are not affected.
-* A step that raises is rolled back alone, and is answered with an error.
+* A step that raises is rolled back alone, and is answered with an error. So is one whose reply would be too long.
 * Clients that wait for a key are served right behind the step that changes it, in the same transaction.
 * Nothing is counted or sent here: a request counts on its client's node, when its result is final. Only a slow command
   is also recorded where it has run.
@@ -12,20 +12,20 @@ import traceback
 from typing import Any, Final
 
 from makoredis.base import console
-from makoredis.base.errors import ClientError, Fatal, NotInExcerpt, Unreadable
+from makoredis.base.errors import ClientError, Fatal, NotInExcerpt, ReplyTooLong, Unreadable
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.group.full_disk import refusal_for
 from makoredis.cluster.net.batch_messages import Blocked, Stop
 from makoredis.commands.guards import GUARDS, ONCE, Guards
 from makoredis.commands.long_ranges import LongRange
 from makoredis.commands.registry import WouldBlock
-from makoredis.data.access import Access
+from makoredis.data.access import REPLY_BYTES_CEILING, Access
 from makoredis.data.events import POSITION_SHIFT
 from makoredis.server.acl import unnamed
 from makoredis.server.execute import limits
 from makoredis.server.execute.bounds import BY_SHA1, Bounds
 from makoredis.server.execute.handlers import INTERNAL_ERROR, Handlers, as_sent
-from makoredis.server.execute.limits import LOGGED_BYTES_MAX
+from makoredis.server.execute.limits import LOGGED_BYTES_MAX, SHORT_REPLY_BYTES
 from makoredis.server.execute.operations import RunPart
 from makoredis.server.execute.waiters import Try, Waiter, Waiters
 from makoredis.server.execute.watching import Watching
@@ -53,8 +53,8 @@ from makoredis.server.stats.counters import reply_of
 from makoredis.txn.shard.awaited import AwaitedKeys
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.pending import NO_SHARDS
-from resp.encode import encode
-from resp.replies import NULL_ARRAY, OK, QUEUED, Error
+from resp.encode import encode, estimated_size
+from resp.replies import NULL_ARRAY, OK, QUEUED, Error, Simple
 
 _OK: Final = OK.encoded
 _QUEUED: Final = QUEUED.encoded
@@ -182,11 +182,19 @@ class Execution:
         """
         nanos, replies, size, notices = self._begin(request), list[bytes](), 0, self.access.notices
         least, positions, began = part.least, part.positions, self._clock
+        rooms, room = part.reply_limits, REPLY_BYTES_CEILING
         for at in range(len(request.routes)):
             if at >= least and size > self._total_bytes_max:
                 break
-            notice_count = len(notices)
-            reply = (self._call_decided(request, at, nanos) if is_decided else self._call(request, at, nanos)) or b""
+            if rooms is not None and at in rooms:
+                room = rooms[at] or REPLY_BYTES_CEILING
+            if room < 0 and not is_decided:
+                raise ReplyTooLong
+            self.access.reply_room, notice_count = max(room, SHORT_REPLY_BYTES), len(notices)
+            reply = (
+                self._call_decided(request, at, nanos, room) if is_decided else self._call(request, at, nanos)
+            ) or b""
+            room -= len(reply)
             replies.append(reply)
             size += len(reply)
             for each in range(notice_count, len(notices) if len(positions) > 0 else 0):
@@ -196,12 +204,18 @@ class Execution:
             self.handlers.note_forwarded(request, part.clients)
         return replies
 
-    def _call_decided(self, request: Request, at: int, nanos: list[int]) -> bytes | None:
+    def _call_decided(self, request: Request, at: int, nanos: list[int], room: int) -> bytes | None:
+        """Runs a command that fails alone. Once its client has used up its `room`, only short replies pass."""
         access = self.access
         effect_count, undo_count, notice_count = len(access.effects), len(access.undo), len(access.notices)
         error = INTERNAL_ERROR
         try:
-            return self._call(request, at, nanos)
+            reply = self._call(request, at, nanos)
+            if room < 0 and reply is not None and len(reply) > SHORT_REPLY_BYTES:
+                raise ReplyTooLong
+            return reply
+        except ReplyTooLong as refusal:
+            error = reply_of(refusal, request.own_notes().errors)
         except Unreadable as damage:
             error = reply_of(ClientError(f"{damage.code} {damage}"), request.own_notes().errors)
         except Fatal:
@@ -254,6 +268,7 @@ class Execution:
         effect_count, undo_count, notice_count = len(access.effects), len(access.undo), len(access.notices)
         notes = request.notes
         error_count = 0 if notes is None else len(notes.errors)
+        access.reply_room = request.reply_bytes_max or REPLY_BYTES_CEILING
         try:
             access.may_block, access.may_stream = kind == BLOCKING, kind == PLAIN
             if kind == MULTI:
@@ -316,7 +331,7 @@ class Execution:
         self.access.select(number)
 
     def _call(self, request: Request, at: int, nanos: list[int]) -> bytes | None:
-        """Calls a handler and encodes its reply. None: it would block."""
+        """Calls a handler and encodes its reply. None: it would block. Raises: ReplyTooLong."""
         route, argv = request.routes[at], request.commands[at]
         access = self.access
         access.counts_lookups, access.hits, access.misses = route.counts_lookups, 0, 0
@@ -326,6 +341,8 @@ class Execution:
                 reply = self._call_rare(request, at, route, argv)
             else:
                 reply = route.run(access, argv)
+        except ReplyTooLong:
+            raise
         except ClientError as error:
             notes = request.own_notes()
             notes.failed.append(at)
@@ -333,6 +350,8 @@ class Execution:
         if route.kind == BLOCKING and type(reply) is WouldBlock:
             self._block = reply
             return None
+        if type(reply) is not bytes and type(reply) is not Simple and type(reply) is not int:
+            access.check_reply(estimated_size(reply))  # one string is no longer than what was stored
         data = encode(reply, self.access.protocol)
         started, self._clock = self._clock, _nanoseconds()
         took = self._clock - started
@@ -477,7 +496,11 @@ class Execution:
     def _calls(self, request: Request, first: int, end: int, nanos: list[int]) -> list[bytes]:
         found: list[bytes] = []
         for at in range(first, end):
-            found.append(self._call(request, at, nanos) or b"")
+            if self.access.reply_room < 0:
+                raise ReplyTooLong
+            reply = self._call(request, at, nanos) or b""
+            self.access.reply_room -= len(reply)
+            found.append(reply)
         return found
 
     # -- clients that wait

@@ -37,6 +37,9 @@ class RunPart(Wire, tag=1):
     """By position, the address and name of the client of each command that is not `fast`."""
     watches: list[WatchedKey] = field(default_factory=list)
     """The watched keys of a group commit; from feature level 10 on. Nothing runs unless all of them are unchanged."""
+    reply_limits: dict[int, int] | None = None
+    """By the position of each client's first command, how long its replies here may be together, where 0 is the
+    ceiling; from feature level 11 on."""
 
 
 class RunOnDefinitions(Wire, tag=21):

@@ -4,6 +4,7 @@ from functools import lru_cache
 from typing import Final
 
 from makoredis.base.errors import ClientError
+from makoredis.base.levels import REPLY_LIMITS
 from makoredis.cluster.net.batch_messages import BatchedRequest, RequestOptions, Submit
 from makoredis.commands.guards import UNKNOWN_SCRIPT
 from makoredis.server.execute.bounds import BY_SHA1
@@ -49,9 +50,10 @@ def message_of(
         if isinstance(each, ClientRequest) and each.session is not None:
             address, name = each.session.address, each.session.name
         seed = each.seed if each.kinds & SCRIPT else 0
-        number, attempt, protocol = each.sequence, each.attempt, each.protocol
+        number, attempt, database, protocol = each.sequence, each.attempt, each.database, each.protocol
+        room = each.reply_bytes_max if node.levels.active >= REPLY_LIMITS else 0
         sent.append(
-            BatchedRequest(each.id, number, attempt, each.database, protocol, commands, options, address, name, seed)
+            BatchedRequest(each.id, number, attempt, database, protocol, commands, options, address, name, seed, room)
         )
     # A node without libraries may rely on the leader's only if no call can fall back to running here.
     is_compared = has_functions and (node.is_member() or not node.shards.slots.sole_shard())

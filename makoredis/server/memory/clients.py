@@ -123,7 +123,7 @@ class ClientLimit:
         limit = maxmemory * int(value[:-1]) // 100 if value.endswith("%") else int(value)
         self._close_freed()
         self.limit = limit and max(limit, LIMIT_BYTES_MIN)
-        self._replies.bytes_max, self._replies.kept = self.limit, []
+        self._replies.configure(self.limit, self._config.output_limits["normal"][0])
         self._clients.read_ahead_bytes = READ_AHEAD_BYTES if self.limit else 0
         self._time.reset()
 

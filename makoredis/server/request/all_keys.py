@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any
 
 from makoredis.base import console
-from makoredis.base.errors import ClientError, Fatal
+from makoredis.base.errors import ClientError, Fatal, ReplyTooLong
 from makoredis.base.record import from_wire_text, wire_encode
 from makoredis.cluster.group.full_disk import refusal_for
 from makoredis.commands.databases import flushed_definitions
@@ -45,7 +45,7 @@ from makoredis.server.sessions.session import Session
 from makoredis.server.turn.clock import TurnClock
 from makoredis.txn.coordinator.attempt import Finished
 from makoredis.txn.messages import Part
-from resp.encode import encode
+from resp.encode import encode, estimated_size
 from resp.replies import OK, Raw
 
 RUNS_MAX = 8
@@ -199,6 +199,8 @@ class AllKeys:
             return
         try:
             found = joined(route.name, operation, parts, partial(self._asker, session), self.node.rng)
+            if estimated_size(found) > self.router.conditions.reply_limit.room_of(session):
+                raise ReplyTooLong
             reply: Raw | ClientError = Raw(encode(found, session.protocol))
         except ClientError as error:
             reply = error

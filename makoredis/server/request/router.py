@@ -99,8 +99,9 @@ class Router:
 
     def start(self, session: Session, least: int = BATCH) -> None:
         """Starts the request that a session has been given. Its reply follows when it is final. `paths` has `least`."""
-        self._begin(session, least)
         request = session.request
+        request.limit_replies(session.reply_limit(self.conditions.reply_limit.step_bytes_max))
+        self._begin(session, least)
         if (request.kinds & SCRIPT or len(request.watches) > 0) and not self.slots.table.sole_shard:
             self.homes.note(request.names())
 

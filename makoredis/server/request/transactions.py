@@ -244,6 +244,7 @@ class _Block:
         self._own: dict[int, Error | None] = {}
         """By position, the other commands: the reply of one that must not run, or None."""
         self._replies: dict[int, bytes] = {}
+        self._own_bytes = 0
         self._is_over = False
         self._nanos = 0
         """This is the time of the commands that have been counted."""
@@ -325,8 +326,9 @@ class _Block:
             route, argv = self.queued[at]
             if at in self._own:
                 started, refusal = monotonic(), self._own[at]
-                reply = owner.handlers.call_own(session, route, argv) if refusal is None else refusal
+                reply = owner.handlers.call_own(session, route, argv, self._own_bytes) if refusal is None else refusal
                 self._replies[at] = b"" if reply is NO_REPLY else encode(reply, session.protocol)
+                self._own_bytes += len(self._replies[at])
                 self._nanos += (took := int((monotonic() - started) * 1e9))
                 owner.router.accounts.count(session, route, argv, took)
             self._caching.follow(route, argv)

@@ -113,6 +113,10 @@ class Client:
     def is_restricted(self) -> bool:
         return self.caller.is_restricted()
 
+    def reply_limit(self, bytes_max: int) -> int:
+        """Returns a limit of the node for replies, or 0 if there is none or the client is exempt from it."""
+        return 0 if bytes_max == 0 or self.no_evict or self.is_tool or self.is_internal else bytes_max
+
     def is_quiet(self) -> bool:
         """Returns whether CLIENT REPLY hides the reply to the present command."""
         return self.reply_mode is ReplyMode.OFF or self.reply_mode is ReplyMode.SKIP

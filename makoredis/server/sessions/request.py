@@ -64,6 +64,8 @@ class Request(Steps):
         next request."""
         self.seed = 0
         """A script at a position draws its random numbers from this plus the position, in every run; 0: no seed."""
+        self.reply_bytes_max = 0
+        """The client's node allows this length for each step's reply; 0: only the ceiling (`state.reply_limit`)."""
         super().__init__(database, protocol, caller)
 
     def clear(self) -> None:
@@ -106,12 +108,15 @@ class Request(Steps):
         other.withdraw(inquiry)
         return other
 
+    def limit_replies(self, bytes_max: int) -> None:
+        self.reply_bytes_max = bytes_max
+
     def set_batch(self, batch: object) -> None:
         self.batch = batch
 
     def receive(self, sent: BatchedRequest, message: Submit, is_forwarded: bool, caller: Caller) -> None:
         """Takes all but the commands from a message."""
-        self.caller = caller
+        self.caller, self.reply_bytes_max = caller, sent.reply_bytes_max
         self.sequence, self.attempt, self.scripts, self.seed = sent.sequence, sent.attempt, message.scripts, sent.seed
         self.forwarded, self.incarnation = sent if is_forwarded else None, message.incarnation
         options = sent.options
@@ -129,6 +134,7 @@ class Request(Steps):
         other.scripts, other.is_recorded, other.part = self.scripts, self.is_recorded, self.part
         other.before, other.switches, other.logins = self.before, self.switches, self.logins
         other.forwarded, other.incarnation = self.forwarded, self.incarnation
+        other.reply_bytes_max = self.reply_bytes_max
         return other
 
     def size(self) -> int:

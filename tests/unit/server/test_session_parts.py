@@ -30,7 +30,7 @@ def test_only_identity_and_routing_outlast_a_request():
     request.clear()
     assert {name for name, value in vars(request).items() if value is old[name]} == {
         *("id", "incarnation", "sequence", "attempt", "database", "protocol", "caller", "seed"),
-        *("session", "state", "shard", "leader", "term", "authority"),
+        *("session", "state", "shard", "leader", "term", "authority", "reply_bytes_max"),
     }
 
 

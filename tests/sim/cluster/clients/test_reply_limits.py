@@ -1,0 +1,127 @@
+"""A reply that would exceed its client's limit is refused before it is built, wherever its commands run."""
+
+import tracemalloc
+from itertools import product
+
+import pytest
+
+from makoredis.server.crossshard import at_shards
+from makoredis.server.state import reply_limit
+from tests.sim.cluster.world import World, replies
+
+VALUE = "v" * 20_000
+LIMIT = 200_000
+TIMES = 1000
+"""The replies would have 20 MB."""
+ERROR = "the reply would be too long"
+
+
+def repeat(*words):
+    return list(words) * TIMES
+
+
+def block(*commands):
+    return [["MULTI"], *commands, ["EXEC"]]
+
+
+TOO_LONG = {
+    "mget": [["MGET", *repeat("a")]],
+    "mget over shards": [["MGET", *repeat("a", "b")]],
+    "mget of a changed string": [["MGET", *repeat("appended")]],
+    "hmget": [["HMGET", "hash", *repeat("f")]],
+    "hgetex": [["HGETEX", "hash", "EX", "1", "FIELDS", str(TIMES), *repeat("f")]],
+    "sort": [["SORT", "list", "BY", "nosort", *repeat("GET", "*")]],
+    "srandmember": [["SRANDMEMBER", "set", str(-TIMES)]],
+    "hrandfield": [["HRANDFIELD", "hash", str(-TIMES), "WITHVALUES"]],
+    "xread": [["XREAD", "STREAMS", *repeat("stream"), *repeat("0")]],
+    "xreadgroup": [["XREADGROUP", "GROUP", "g", "c", "STREAMS", *repeat("stream"), *repeat("0")]],
+    "xclaim": [["XCLAIM", "stream", "g", "d", "0", *repeat("1-0")]],
+    "json.mget": [["JSON.MGET", *repeat("json"), "$"]],
+    "json.get": [["JSON.GET", "json", "NEWLINE", VALUE, "$.numbers"]],
+    "command docs": [["COMMAND", "DOCS", *repeat("set")]],
+    "script": [
+        ["EVAL", "local v, t = redis.call('GET', KEYS[1]), {} for i = 1, 1000 do t[i] = v end return t", "1", "a"]
+    ],
+    "block": block(*[["GET", "a"]] * 250),
+    "block over shards": block(*[["GET", "a"], ["GET", "b"]] * 120),
+    "block that writes": block(["DEL", "{a}kept"], *[["GET", "a"]] * 250),
+    "long block": block(["DEL", "{a}kept"], *[["GET", "a"]] * TIMES),
+}
+
+
+@pytest.fixture(params=[1, 3])
+def world(request, monkeypatch):
+    monkeypatch.setattr(reply_limit, "STEP_BYTES_MIN", LIMIT // 4)
+    monkeypatch.setattr(at_shards, "STEP_BYTES_MIN", LIMIT // 4)
+    world = World(shards=request.param)
+    world.ask(
+        1,
+        *[f"SET {key} {VALUE}" for key in ("a", "b", "appended")],
+        *("APPEND appended x", f"HSET hash f {VALUE}", "RPUSH list appended", f"SADD set {VALUE}"),
+        *(f"XADD stream 1-0 f {VALUE}", "XGROUP CREATE stream g 0", "XREADGROUP GROUP g c STREAMS stream >"),
+        *(f'JSON.SET json $ {{"text":"{VALUE}","numbers":[{",".join(repeat("1"))}]}}', "SET {a}kept 1"),
+    )
+    for node in world.members:
+        assert world.ask(node, ["CONFIG", "SET", "client-output-buffer-limit", f"normal {LIMIT} 0 0"]) == "OK"
+    return world
+
+
+def last_reply(world, node, commands):
+    client = world.send(node, *commands)
+    world.until(lambda: client.session.closed_reason or len(replies(client)) == len(commands))
+    return replies(client)[-1]
+
+
+def test_a_long_reply_is_refused_before_it_is_built(world):
+    leader = world.leader(world.node(1).node.shards.slots.shard_of(b"a")).id
+    for name, node in product(TOO_LONG, (leader, leader % 3 + 1)):
+        tracemalloc.start()
+        reply = last_reply(world, node, TOO_LONG[name])
+        peak = tracemalloc.get_traced_memory()[1]
+        tracemalloc.stop()
+        assert ERROR in str(reply)[:100] and peak < 3_000_000, (name, node, peak)
+    assert world.ask(1, "EXISTS {a}kept") == 1 and world.ask(1, "HTTL hash FIELDS 1 f") == [-1]
+
+
+def test_a_reply_within_the_limit_arrives_whole_even_if_one_shard_has_nearly_all_of_it(world):
+    for node in world.members:
+        assert last_reply(world, node, [["MGET", *["a"] * 8, "b"]]) == [VALUE] * 9
+
+
+def test_a_script_may_read_more_than_it_may_return(world):
+    script = "return #redis.call('MGET', unpack(KEYS))"
+    assert world.ask(2, ["EVAL", script, "50", *["a"] * 50]) == 50
+
+
+def limited_world(monkeypatch, **settings):
+    """The limit for one reply is low, but no client is closed for it."""
+    monkeypatch.setattr(at_shards, "STEP_BYTES_MIN", LIMIT // 4)
+    world = World(**settings)
+    world.ask(1, f"MSET a {VALUE} b {VALUE}")
+    for process in world.up():
+        monkeypatch.setattr(process.server.conditions.reply_limit, "step_bytes_max", LIMIT)
+    return world
+
+
+def test_a_client_that_is_exempt_from_the_limit_gets_its_reply_through_any_node(monkeypatch):
+    world = limited_world(monkeypatch, shards=3)
+    for node in world.members:
+        for keys in (["a"] * 20, ["a", "b"] * 20):
+            assert world.ask(node, "CLIENT NO-EVICT ON", ["MGET", *keys]) == [VALUE] * len(keys)
+            assert ERROR in str(world.ask(node, ["MGET", *keys]))
+
+
+def test_a_block_that_writes_to_several_shards_commits_and_costs_its_neighbours_nothing(monkeypatch):
+    world = limited_world(monkeypatch, shards=3)
+    greedy = world.send(1, *block(*[["GET", "a"]] * 100, ["INCR", "{a}n"], ["INCR", "{b}n"]))
+    modest = world.send(1, *block(["GET", "a"], ["INCR", "{b}m"]))
+    world.run(1000)
+    *values, first, second = replies(greedy)[-1]
+    assert values[:10] == [VALUE] * 10 and all(ERROR in str(each) for each in values[10:]) and first == second == 1
+    assert replies(modest)[-1] == [VALUE, 1]
+
+
+def test_commands_on_the_server_share_the_limit_of_their_block(monkeypatch):
+    world = limited_world(monkeypatch, size=1)
+    *docs, last = world.ask(1, *block(*[["COMMAND", "DOCS", *["set"] * 10]] * 100, ["CLIENT", "ID"]))
+    assert isinstance(docs[0], list) and ERROR in str(docs[-1]) and isinstance(last, int)
