@@ -63,7 +63,6 @@ class DataConfig:
     """Whether they are dropped now, so that they cost no key."""
     unpacked_keys: int = 1 << 40
     """How many small keys of a node stay awake (`makoredis.data.resting`)."""
-    compresses: bool = True
     maxmemory_bytes: int = 0
     """No command allocates a larger filter or sketch; 0: no limit."""
     value_bytes_max: int = 0

@@ -7,7 +7,6 @@ from zlib import crc32
 
 from makoredis.base.clock import Skew
 from makoredis.base.ids import Index, NodeId, ShardId, Term
-from makoredis.base.levels import DICTIONARIES
 from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.checkpoints.checkpointer import ShardCheckpointer
 from makoredis.cluster.checkpoints.keepers import Keepers
@@ -147,7 +146,6 @@ class GroupLoader:
         pages = PageStore(self.store, self.disk, table, self.keepers.cold_reads, reader)
         if shard != METADATA:
             space.shard_count = max(1, len(stored_shards(engine)))
-            space.config.compresses |= self.store.identity.level >= DICTIONARIES
             attach(space, self.store, shard, self.keepers.cold_reads, table.checkpoint.generation)
         is_cold = shard != METADATA and space.config.cold_values
         loaded = load_replica(reader, table, space, snapshot.knowledge, progress, pages if is_cold else None)

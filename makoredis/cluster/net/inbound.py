@@ -16,7 +16,6 @@ import msgspec
 
 from makoredis.base.addresses import family_of, locate
 from makoredis.base.ids import NodeId
-from makoredis.base.levels import PEER_PROOF
 from makoredis.base.record import changed, wire_encode
 from makoredis.base.tls import READABLE, RECORD_BYTES_MAX, Greetings, Tls, begins_tls
 from makoredis.cluster.net.chunked_stream import PIECE, Assembly
@@ -140,8 +139,6 @@ class Callers:
         """Those that have said hello."""
         self.hellos: dict[NodeId, Hello] = {}
         """The last one of each node, also of those that have hung up."""
-        self.level_max: dict[NodeId, int] = {}
-        """By node, the highest feature level of its last call with the right secret, even if that was refused."""
         self.identity = transport.identity
         self.is_admitted = True
         """Whether this node is, so that it handles all messages."""
@@ -371,12 +368,11 @@ class Callers:
         if all(cluster_ids) and cluster_ids[0] != cluster_ids[1] and hello.cluster == self.transport.hello.cluster:
             self._screen(caller, hello)  # whatever else differs follows from that
         self._check_hello(hello)
-        self.level_max[node] = hello.level_max
         if hello.called not in (0, self.transport.hello.node):
             reason = f"node {node} is calling node {hello.called}, which had this address before"
             self._refuse(caller, hello, Refusal(reason))
         self._screen(caller, hello)
-        if hello.secret and not caller.nonces and self.identity.credentials_for(node).level >= PEER_PROOF:
+        if hello.secret and not caller.nonces:
             self._refuse(caller, hello, Refusal(PROOF_REQUIRED))
         self._check_clock(node, hello.clock_us)
         has_predecessor = self.has(node) and self.hellos[node].incarnation != hello.incarnation

@@ -21,7 +21,6 @@ from typing import Final
 
 from makoredis.base.addresses import address_text, family_of
 from makoredis.base.ids import NodeId
-from makoredis.base.levels import PEER_PROOF
 from makoredis.base.record import changed
 from makoredis.base.sockets import TCP_NOTSENT_LOWAT, bare_fd, send
 from makoredis.base.tls import READABLE, RECORD_BYTES_MAX, WRITABLE, Greetings, Poller, Tls
@@ -43,7 +42,7 @@ from makoredis.cluster.net.messages import (
     encode_peer_message,
 )
 from makoredis.cluster.net.names import Lookup
-from makoredis.cluster.net.proof import PROOF_REQUIRED, Call
+from makoredis.cluster.net.proof import Call
 from makoredis.cluster.net.watcher import ALL_BYTES
 from resp.encode import encode_command
 
@@ -609,27 +608,20 @@ class Transport:
         """Says hello. Where the last call was refused, the node hears of this one only when it has lasted."""
         link.up_at, link.response = self.now(), b""
         link.delay_seconds = self.delay_to(link.node)
-        if self.hello.secret and not self._needs_clear_secret(link):
+        if self.hello.secret:
             link.call = call = Call(self.hello.secret, self.hello.node, link.node)
             link.state, link.retry_at = "proving", self.now() + DIAL_SECONDS
             link.queue.append((0.0, encode_command([encode_peer_message(Challenge(call.nonce))])))
             self._write(link)
             return
         link.state = "up"
-        self._queue_hello(link, self.hello.secret)
+        self._queue_hello(link, b"")
         is_on_trial = link.address in self._refusals.get(link.node, ())
         self._write(link)
         if not is_on_trial:
             self.receiver.peer_connected(link.node)
         elif link.state == "up":
             link.state, link.retry_at = "on trial", self.now() + DIAL_SECONDS
-
-    def _needs_clear_secret(self, link: _Link) -> bool:
-        """Returns whether a peer may run the previous release. An empty node knows that only from that peer's call."""
-        level = self.identity.credentials_for(link.node).level
-        if level >= PEER_PROOF or self._refusals.get(link.node, {}).get(link.address) == PROOF_REQUIRED:
-            return False
-        return PEER_PROOF - 1 in (level, self.callers.level_max.get(link.node))
 
     def _queue_hello(self, link: _Link, secret: bytes) -> None:
         link.credentials, clock_us = self.identity.credentials_for(link.node), self.clocks.wall_us()
