@@ -169,6 +169,8 @@ def _change(options: argparse.Namespace, zones: dict[str, str]) -> str:
             raise Failed(f"the authority ends on {end:%Y-%m-%d}, within a year; run `{again} --replace-authority`")
         folder.renew()
         lines = ["issued new certificates. Install them; nothing restarts:", *_deploy_steps(folder, plan.hosts())]
+    places = contents.places(plan.zones)
+    lines += [f"warning: found no list of hosts in {file}; put {places} there" for file in folder.unlisted]
     return "\n".join(lines)
 
 

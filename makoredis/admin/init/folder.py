@@ -27,7 +27,10 @@ DEPLOY = "deploy.sh"
 HOSTS_MIN = 3
 CHECK_SECONDS = 5.0
 _PRIVATE = 0o600
-_ADDRESSES = re.compile(rb"^(MAKOREDIS_ADDRESSES *=).*|^(OPTIONS=.*?--join )[^\s'\"]+", re.MULTILINE)
+_ADDRESSES = re.compile(
+    rb"((?:^(?:\xef\xbb\xbf)?|[\r\n])[ \t]*)"
+    rb"(?:(MAKOREDIS_ADDRESSES[ \t]*=)[^\r\n]*|(OPTIONS[ \t]*=[^\r\n]*?--join[ =]+)[^\s'\"]+)"
+)
 _PROFILES = {"admin": "default"} | {user: user for user in contents.RIGHTS}
 """This maps the name of each profile to its user."""
 _NODE_UNIT = "makoredis@.service"
@@ -60,7 +63,6 @@ def create(path: Path, plan: Plan) -> "Folder":
         "authority.pem": authority.new_authority().encoded(),
         "masterauth": secrets.token_hex(32) + "\n",
         "archive.key": secrets.token_hex(32) + "\n",
-        "users.acl": contents.users(passwords),
         "prometheus.yml": contents.PROMETHEUS,
         "alerts.yml": _shipped("conf/deploy/alerts.yml"),
     }
@@ -72,6 +74,8 @@ def create(path: Path, plan: Plan) -> "Folder":
         _add_files(new, {DEPLOY: _shipped(f"init/{DEPLOY}")})
         (new / DEPLOY).chmod(0o700)
         _add_files(new / OPERATOR, own)
+        for host in plan.zones:
+            _add_files(new / host, {"users.acl": contents.users(passwords)})
         Folder(new).write_hosts(plan.hosts())
         new.rename(path)
     sync_directory(path.parent)
@@ -83,6 +87,8 @@ class Folder:
 
     def __init__(self, path: Path) -> None:
         self.path, self._own = path, path / OPERATOR
+        self.unlisted: list[Path] = []
+        """`write_hosts` has found no list of hosts in these files, and has left them as they were."""
         file = self._own / "cluster.json"
         if not file.exists():
             raise Failed(f"{path} is no folder of `makoredis init`; name that folder, or create one with --hosts")
@@ -150,8 +156,11 @@ class Folder:
         replace_file(self._own / "targets.json", contents.targets(plan.zones).encode(), 0o644)
         lists = [self.path / host / name for host in plan.hosts() for name in ("makoredis.env", "archive.env")]
         for file in filter(Path.exists, (*lists, *(self._own / f"{name}.profile" for name in _PROFILES))):
-            text = _ADDRESSES.sub(lambda match: (match[1] or match[2]) + places, file.read_bytes())
-            replace_file(file, text, _PRIVATE)
+            text, count = _ADDRESSES.subn(lambda match: match[1] + (match[2] or match[3]) + places, file.read_bytes())
+            if count:
+                replace_file(file, text, _PRIVATE)
+            else:
+                self.unlisted.append(file)
         replace_file(self._own / "cluster.json", _encoded(plan), _PRIVATE)
 
     def _issue(self, hosts: list[str]) -> None:
@@ -167,7 +176,8 @@ class Folder:
         plan = self.plan
         found: dict[str, str | bytes] = {"install.sh": _shipped("init/install.sh"), "origin": plan.origin + "\n"}
         if host in plan.zones:
-            found |= {name: (self._own / name).read_bytes() for name in ("masterauth", "users.acl")}
+            found["masterauth"] = (self._own / "masterauth").read_bytes()
+            found["users.acl"] = ""  # a later host takes the cluster's users
             found["requirepass"] = self._password("admin") + "\n"
             found["makoredis.yml"] = contents.configuration(host, plan.zones[host], plan.maxmemory)
             found["makoredis.env"] = contents.node_environment(plan.zones)

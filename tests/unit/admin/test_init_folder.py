@@ -154,3 +154,24 @@ def test_a_refusal_changes_nothing(line, error, capsys):
         status = exit.code
     assert status and error in capsys.readouterr().err
     assert snapshot() == before and [*Path().iterdir()] == [FOLDER]
+
+
+@pytest.mark.parametrize(
+    ("start", "end"), [(b"\xef\xbb\xbf", b"\n"), (b"  ", b"\n"), (b"", b"\r\n"), (b"", b"\r"), (b"\t", b"\r")]
+)
+def test_an_edited_list_of_hosts_is_updated_or_named(start, end, capsys):
+    names = ("operator/app.profile", "vault/archive.env", "a/makoredis.env")
+    for name in names:
+        (FOLDER / name).write_bytes(start + (FOLDER / name).read_bytes().replace(b"\n", end))
+    (FOLDER / "operator/status.profile").write_text("# emptied\n")
+    before = snapshot()
+    assert init("--add b") == 0
+    assert all(snapshot()[name] == before[name].replace(b"]:6380", b"]:6380,b:6380") != before[name] for name in names)
+    assert re.findall(r"no list of hosts in (\S+);", capsys.readouterr().out) == [f"{FOLDER}/operator/status.profile"]
+
+
+def test_a_later_host_gets_no_users():
+    assert init("--add b") == 0
+    assert {name for name, text in snapshot().items() if b"user export" in text} == {
+        f"{host}/users.acl" for host in ("a", "10.0.0.2", "fd00::3")
+    }
