@@ -271,6 +271,8 @@ name.
 Secrets are `requirepass`, `masterauth`, `sentinel-pass`, `tls-key-file-pass` and `tls-client-key-file-pass`.
 An empty variable or file
 stops the start. `CONFIG REWRITE` keeps the reference for as long as it gives the secret that is in use.
+`CONFIG REWRITE` refuses, and names the parameter, if the next start would read another value. So after
+`CONFIG SET port`, first put that port into the node's entry.
 
 ## redis.conf
 
@@ -284,6 +286,8 @@ parameters](#rediss-parameters) there are `include`, `user` and `rename-command`
 
 If a changed `save`, `appendonly` or `appendfsync` would make the next start less durable than the running server,
 `CONFIG REWRITE` also writes a `durability` line. Remove that line to lower the durability or to give the file to Redis.
+For `interval` it writes `standalone-durability interval`, which keeps the log of a single node,
+and gives `sync` in a cluster.
 
 `replicaof`, `cluster-enabled` and `loadmodule` (except for Redis 8's built-in modules) are refused. The data is in
 `makoredis-data` below `dir`. The first start [loads Redis's files](moving-from-redis.md) from `dir`. Directives of

@@ -5,7 +5,6 @@ be valid. `conf/*.yml` are the reference for users: each key with a comment. A v
 converted by the type of its key.
 """
 
-import os
 import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -405,7 +404,7 @@ def _parameter(path: Path, name: str, value: object) -> str:
         raise ConfigError(f"{place}: takes one value, not a list or a mapping; put it in quotes, with spaces between")
     match value:
         case {"env": str(variable), **rest} if not rest:
-            source, secret = f"the environment variable {variable}", os.environ.get(variable, "")
+            source, secret = f"the environment variable {variable}", scalars.secret_variable(variable)
         case {"file": str(file), **rest} if not rest:
             source, secret = file, _secret_file(place, file)
         case _:
@@ -418,7 +417,8 @@ def _parameter(path: Path, name: str, value: object) -> str:
 def _secret_file(place: str, file: str) -> str:
     """The content without the line end that editors and `echo` add. Raises: ConfigError."""
     try:
-        return as_utf8(Path(scalars.expand_path(file)).read_bytes()).rstrip(b"\r\n").decode("utf-8", "surrogateescape")
+        content = as_utf8(Path(scalars.expand_path(file)).read_bytes())
+        return scalars.bare_secret(content.decode("utf-8", "surrogateescape"))
     except OSError as error:
         raise ConfigError(f"{place}: {file}: {error.strerror}") from None
     except ValueError as error:

@@ -73,3 +73,13 @@ def _variable(match: re.Match[str]) -> str:
     if not os.environ.get(name):
         raise ValueError(f"needs the environment variable {name}, which is not set or is empty")
     return os.environ[name]
+
+
+def bare_secret(text: str) -> str:
+    """Returns a secret without the line end that editors and `echo` add, and that Kubernetes passes on to variables."""
+    return text.rstrip("\r\n")
+
+
+def secret_variable(name: str, default: str = "") -> str:
+    """Returns the secret in an environment variable, as a file with the same content gives it."""
+    return bare_secret(os.environ.get(name, default))

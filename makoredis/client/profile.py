@@ -40,7 +40,7 @@ class Profile:
 
 def from_variables(values: Mapping[str, str], folder: Path = Path()) -> Profile:
     """Relative paths begin at `folder`. Raises: Refused."""
-    places, user, password, tls, *files = (values.get(name, "") for name in NAMES)
+    places, user, password, tls, *files = (scalars.bare_secret(values.get(name, "")) for name in NAMES)
     try:
         addresses = tuple(read_address(word.strip()) for word in places.split(",") if places)
     except ValueError:

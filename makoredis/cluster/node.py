@@ -301,7 +301,9 @@ class Node(Host):
         self._config.has_peers = True
         founding = notes_of(self.metadata.core.status().configuration).founding
         hello = hello_of(settings, self.incarnation, self.clocks.wall_us())
-        hello = changed(hello, founding=founding, databases=self._databases)
+        hello = changed(
+            hello, founding=founding, databases=self._databases, states_settings=bool(self.identity.agreement.own)
+        )
         self.transport = self.outbox.transport = Transport(
             hello, poller, self.inbox, self.identity, self.now, self.clocks, settings.tls,
             is_tls_optional=settings.is_tls_optional, delay_to=settings.delay_seconds_to,

@@ -47,6 +47,7 @@ from makoredis.cluster.net.messages import (
     RaiseFloor,
     SettingsNews,
     SettingsRequest,
+    StatedSettings,
     ToShard,
 )
 from makoredis.cluster.net.messages import Listeners as ListenersMessage
@@ -294,6 +295,7 @@ class Server(Stages):
             BackupRequest: self.backups.serve,
             BackupResponse: self.backups.take,
             Holds: self.archives.adopt,
+            StatedSettings: node.identity.agreement.take,
             **dict.fromkeys((FetchChanges, Changes, BarrierRequest, BarrierResponse), of_feed),
             **dict.fromkeys((SettingsRequest, SettingsNews), of_settings),
             **dict.fromkeys((FetchMetadata, Definitions), of_propagation),

@@ -37,13 +37,16 @@ def test_port_0_closes_the_port_for_good(new_server, tmp_path):
         assert client.config_set(name, value) and tcp_ports(server.pid) == ports, name
 
 
-def test_a_closed_port_that_was_saved_opens_no_other_one(tmp_path):
+def test_a_closed_port_is_not_saved_and_opens_no_other_one(tmp_path):
     conf, server = tmp_path / "redis.conf", Command(tmp_path, "server")
     conf.write_text(f"port {server.port}\ndir {tmp_path}\n")
     try:
         server.run(str(conf)).ready()
         client = server.client(single_connection_client=True)
-        assert client.config_set("port", 0) and client.config_rewrite()
+        assert client.config_set("port", 0)
+        with pytest.raises(redis.ResponseError, match="listen nowhere"):
+            client.config_rewrite()
+        conf.write_text(f"port 0\ndir {tmp_path}\n")
         server.kill()
         server.run(str(conf))
         wait_for(server.output, "it has said something")

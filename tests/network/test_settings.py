@@ -56,10 +56,13 @@ def test_the_latest_of_file_and_command_counts(new_server: ServerFactory) -> Non
     assert accepts(server, "new") and not accepts(server, None)
 
 
-def test_a_file_alone_decides_while_nothing_is_set(new_server: ServerFactory) -> None:
+def test_a_file_changes_the_password_but_does_not_remove_it(new_server: ServerFactory) -> None:
     server = new_server(parameters={"requirepass": "first"}).start()
     restart(server, requirepass="second")
-    assert accepts(server, "second")
+    assert accepts(server, "second") and not accepts(server, "first")
+    restart(server)
+    assert not accepts(server, None) and "the password stays without its line" in server.output()
+    server.client(password="second").config_set("requirepass", "")
     restart(server)
     assert accepts(server, None)
 

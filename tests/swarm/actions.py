@@ -310,7 +310,10 @@ def recover(run, rng):
             survivor.kill()
             survivor.start()
         words = ["recover", "--lost", ",".join(str(node.id) for node in lost), "--yes"]
-        run.insist(lambda: run.ctl(rng, *words, node=survivor).status == 0, "the cluster recovers")
+        logins = [[]]  # a restarted survivor asks for the secret
+        logins += [["--user", "masterauth", "--password", run.plan["masterauth"]]] * ("masterauth" in run.plan)
+        tries = lambda: (run.ctl(rng, *login, *words, node=survivor).status for login in logins)  # noqa: E731
+        run.insist(lambda: 0 in tries(), "the cluster recovers")
         for node in lost:
             node.retire()
     return True

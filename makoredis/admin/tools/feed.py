@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from makoredis.admin.options import arguments
 from makoredis.admin.options.tls_options import add_options, tls_of
+from makoredis.base.scalars import secret_variable
 from makoredis.client.wire import Address, Outcome
 
 COMMANDS = ("changes", "serve-replicas", "wait-replica")
@@ -33,7 +34,7 @@ def add_parsers(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
     bind = "the address to listen on (default: 127.0.0.1); others need a password or client certificates"
     serve.add_argument("--bind", type=arguments.host, default="127.0.0.1", metavar="HOST", help=bind)
     password = f"the replicas' masterauth (default: ${PASSWORD_VARIABLE})"
-    serve.add_argument("--replica-password", default=os.environ.get(PASSWORD_VARIABLE, ""), metavar="S", help=password)
+    serve.add_argument("--replica-password", default=secret_variable(PASSWORD_VARIABLE), metavar="S", help=password)
     serve.add_argument("--replica-cert", metavar="FILE", help="serve TLS with this certificate")
     serve.add_argument("--replica-key", metavar="FILE", help="the private key of that certificate")
     serve.add_argument("--replica-cacert", metavar="FILE", help="demand a client certificate signed by this authority")
@@ -66,7 +67,7 @@ def run(address: Address, options: argparse.Namespace) -> Outcome:
     if options.command == "wait-replica":
         from makoredis.copying.feed.replica_check import wait_for_replica
 
-        (host, port), password = options.redis, os.environ.get("REDISCLI_AUTH", "")
+        (host, port), password = options.redis, secret_variable("REDISCLI_AUTH")
         replica = Address(host, port, options.redis_user, password, tls_of(options, "redis-"))
         return wait_for_replica(address, replica, options.timeout)
     if options.command == "serve-replicas":

@@ -1,7 +1,6 @@
 """The command line of `makoredis follow`, which takes over a Redis or keeps a standby of a makoredis."""
 
 import argparse
-import os
 import tempfile
 from contextlib import closing
 from dataclasses import replace
@@ -11,6 +10,7 @@ from makoredis.admin.options.arguments import directory, server, size
 from makoredis.admin.options.tls_options import add_options, tls_of
 from makoredis.admin.tools.key_tools import add_server_options, address_of, carry_out, compare_kinds
 from makoredis.base.addresses import address_text
+from makoredis.base.scalars import secret_variable
 from makoredis.client.seeds import first_responding
 from makoredis.client.wire import Address, Failed
 from makoredis.copying.cutover.sentinels import Sentinels
@@ -27,12 +27,12 @@ def main(arguments: list[str]) -> int:
     host, port = options.source[0]
 
     def run() -> str:
-        password, tls = os.environ.get("REDISCLI_AUTH", ""), tls_of(options, "source-")
+        password, tls = secret_variable("REDISCLI_AUTH"), tls_of(options, "source-")
         source = first_responding([Address(at[0], at[1], options.source_user, password, tls) for at in options.source])
         target = address_of(options, is_service=True)
         sentinels = None
         if options.master_name is not None:
-            word = os.environ.get("MAKOREDIS_SENTINEL_PASSWORD", "")
+            word = secret_variable("MAKOREDIS_SENTINEL_PASSWORD")
             sentinels = Sentinels(replace(source, user=options.sentinel_user, password=word), options.master_name)
             source = sentinels.master(source)
         cuts_over = options.cut_over or sentinels is not None

@@ -1,11 +1,11 @@
 """makoctl's commands for a standby."""
 
 import argparse
-import os
 from collections.abc import Callable
 from dataclasses import replace
 
 from makoredis.admin.options import arguments, tls_options
+from makoredis.base.scalars import secret_variable
 from makoredis.client.wire import Address, Outcome
 
 COMMANDS = ("switchover", "promote-standby")
@@ -33,7 +33,7 @@ def run(address: Address, options: argparse.Namespace) -> Outcome:
     from makoredis.copying.standby.switchover import Options, Switchover
 
     shared = replace(address, user="default", password="") if options.has_profile else address
-    user, password = options.source_user or shared.user, os.environ.get("REDISCLI_AUTH", shared.password)
+    user, password = options.source_user or shared.user, secret_variable("REDISCLI_AUTH", shared.password)
     login = replace(address, user=user, password=password, tls=tls_options.tls_of(options, "source-") or address.tls)
     if options.command == "promote-standby":
         return promotion.run(address, login, options.timeout, is_forced=options.force)

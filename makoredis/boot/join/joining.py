@@ -26,7 +26,7 @@ from makoredis.base.config import PEER_PORT_OFFSET, ConfigError, FileConfig, Nod
 from makoredis.base.errors import Fatal, StorageError
 from makoredis.base.levels import LEVEL_MAX, LEVEL_MIN
 from makoredis.base.uptime import monotonic
-from makoredis.boot.join.lookout import login_at
+from makoredis.boot.join.lookout import connect_as_node, login_at
 from makoredis.boot.join.repair import ask_facts, give_up
 from makoredis.boot.setup.member import (
     LABELS,
@@ -46,7 +46,6 @@ from makoredis.boot.setup.member import (
 from makoredis.boot.setup.settings import configure, labels_of
 from makoredis.boot.start.serving import holding_ports
 from makoredis.client.cluster import REFUSALS, RETRY_SECONDS
-from makoredis.client.wire import Address as Login
 from makoredis.client.wire import NoReply, NoServer, Refused, Wire
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.net.names import wait_for_own_name
@@ -164,7 +163,7 @@ class Joiner:
         if member is None:
             raise Fatal(f"--join: {self._directory} has other data; a joining node needs an empty directory")
         for seed in self._seeds:
-            with suppress(Refused), closing(Wire(self._login(seed), CHECK_SECONDS)) as wire:
+            with suppress(Refused), closing(self._connect(seed, CHECK_SECONDS)) as wire:
                 roster = ask_roster(wire)
                 if roster.cluster_id != member.cluster_id:
                     place = address_text(*seed)
@@ -208,7 +207,8 @@ class Joiner:
         if error.code == "DENIED":
             raise Fatal(f"--join: {place} is in protected mode; set a password there, and the same here")
         if error.code in ("NOAUTH", "WRONGPASS"):
-            raise Fatal(f"--join: {place} needs its password; pass --requirepass, or set MAKOREDIS_PASSWORD")
+            remedy = "pass --requirepass, or set MAKOREDIS_PASSWORD; the cluster's masterauth will do too"
+            raise Fatal(f"--join: {place} needs its password; {remedy}")
         if error.code in REFUSALS:
             raise Fatal(f"--join: {place} refuses: {text.removeprefix('ERR ')}")
         if isinstance(error, NoServer):
@@ -223,13 +223,13 @@ class Joiner:
         if tokens == [self._token] and len(_resolved(self._seeds[0])) == 1:
             raise Fatal(f"--join: {address_text(*self._seeds[0])} is this node itself; name a running member")
 
-    def _login(self, address: Address, *, is_anonymous: bool = False) -> Login:
-        login = login_at(self._config, address)
-        return replace(login, user="default", password="") if is_anonymous else login
+    def _connect(self, address: Address, seconds: float) -> Wire:
+        return connect_as_node(login_at(self._config, address), self._config.table["masterauth"], seconds)
 
     def _token_of(self, address: Address) -> str:
         """That of a node which is waiting to join; empty for any other. Raises: Refused."""
-        with closing(Wire(self._login(address, is_anonymous=True), CHECK_SECONDS)) as wire:
+        anonymous = replace(login_at(self._config, address), user="default", password="")
+        with closing(Wire(anonymous, CHECK_SECONDS)) as wire:
             (reply,) = wire.ask_all([(b"INFO", b"persistence")])
         text = reply.decode("latin-1") if isinstance(reply, bytes) else ""
         return text.partition("waiting_to_join:")[2].strip()
@@ -238,7 +238,7 @@ class Joiner:
         """Raises: Refused, ConfigError, Fatal, OSError."""
         config, name = self._config, self._file.cluster
         request = request_of(config, labels_of(self._node), "" if name == FileConfig().cluster else name)
-        with closing(Wire(self._login(address), ASK_SECONDS)) as wire:
+        with closing(self._connect(address, ASK_SECONDS)) as wire:
             offer = _ask(wire, Offer, b"OFFER", *_signed(config, request))
             roster = ask_roster(wire)
             member = self._member(offer, roster, wire.local_host(), address[0])

@@ -19,12 +19,15 @@ import msgspec
 from makoredis.base.addresses import Address
 from makoredis.base.config import PEER_PORT_OFFSET
 from makoredis.base.ids import NodeId
+from makoredis.base.scalars import secret_variable
 from makoredis.client.wire import Address as Login
 from makoredis.client.wire import Refused, Wire
 from makoredis.cluster.node import Node
 from makoredis.cluster.topology.joining import Found, Search
 from makoredis.cluster.topology.members import Notes, notes_of
 from makoredis.server.config.config import Config
+from makoredis.server.users.node_login import NODE_USER, node_password
+from resp.replies import Error
 
 ROUND_SECONDS = 0.5
 ASK_SECONDS = 2.0
@@ -34,9 +37,26 @@ def login_at(config: Config, address: Address) -> Login:
     """How this node reaches another one's client port."""
     table = config.table
     has_tls = table["tls-replication"] == "yes" or not table.integer("port")
-    password = os.environ.get("MAKOREDIS_PASSWORD") or table["requirepass"]
+    password = secret_variable("MAKOREDIS_PASSWORD") or table["requirepass"]
     tls = config.tls.of_tools() if has_tls else None
     return Login(*address, os.environ.get("MAKOREDIS_USER", "default"), password, tls)
+
+
+def connect_as_node(login: Login, secret: str, seconds: float) -> Wire:
+    """Logs in by the secret, because the password in this node's files may be outdated. Raises: Refused.
+
+    Without a secret, and at a node of 0.10.0, it uses the login's password.
+    """
+    try:
+        return Wire(_by_secret(login, secret) if secret else login, seconds)
+    except Refused as error:
+        if not secret or error.code != "WRONGPASS":
+            raise
+        return Wire(login, seconds)
+
+
+def _by_secret(login: Login, secret: str) -> Login:
+    return replace(login, user=NODE_USER.decode(), password=node_password(secret))
 
 
 class Lookout:
@@ -96,18 +116,21 @@ class Lookout:
     def _ask_all(self, searches: list[tuple[Login, Search]]) -> None:
         for login, search in searches:
             with suppress(Refused, ValueError, TypeError):
-                self._found.append(msgspec.json.decode(_ask(login, search), type=Found))
+                reply = _ask(login, self._config.table["masterauth"], search)
+                self._found.append(msgspec.json.decode(reply, type=Found))
 
 
-def _ask(login: Login, search: Search) -> bytes:
+def _ask(login: Login, secret: str, search: Search) -> bytes:
     """A node that has lost its disk may have lost its password too, so it is asked without one first."""
     words = (b"MAKO", b"JOIN", b"FIND", msgspec.json.encode(search))
     with closing(Wire(replace(login, user="default", password=""), ASK_SECONDS)) as wire:
         try:
             reply = wire.ask(*words)
         except Refused as error:
-            if not (login.logs_in and error.code in ("NOAUTH", "NOPERM")):
+            if error.code not in ("NOAUTH", "NOPERM"):
                 raise
-            wire.ask(b"AUTH", login.user.encode(), login.password.encode())
+            for each in (_by_secret(login, secret), login):
+                if not isinstance(wire.ask_all([(b"AUTH", each.user.encode(), each.password.encode())])[0], Error):
+                    break
             reply = wire.ask(*words)
     return reply if isinstance(reply, bytes) else b""

@@ -20,7 +20,9 @@ from makoredis.base.addresses import address_text
 from makoredis.base.config import ConfigError, FileConfig, NodeConfig
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
+from makoredis.base.scalars import secret_variable
 from makoredis.base.uptime import monotonic
+from makoredis.boot.join.lookout import connect_as_node
 from makoredis.boot.setup.decision import Refusal
 from makoredis.boot.setup.member import read_member
 from makoredis.client.cluster import RETRY_SECONDS
@@ -65,7 +67,7 @@ class Repair:
         if node.witness:
             raise Fatal("--repair: a witness has no data; remove it from the cluster and add another one instead")
         self.user = os.environ.get("MAKOREDIS_USER", "default")
-        self.password = os.environ.get("MAKOREDIS_PASSWORD") or file.parameters.get("requirepass", "")
+        self.password = secret_variable("MAKOREDIS_PASSWORD") or file.parameters.get("requirepass", "")
 
     def is_member(self) -> bool:
         """Waits until the others can replace this node, and returns whether it is still a member. Raises: Fatal."""
@@ -121,11 +123,12 @@ class Repair:
 
     def _ask(self, words: Sequence[bytes], deadline: float) -> Any:
         """The first answer of any other node. Raises: Fatal when the time is over, or for an error."""
+        secret = self.file.parameters.get("masterauth", "")
         while True:
             reason = ""
             for each in self.others:
                 try:
-                    with closing(Wire(self._address(each), 10.0)) as wire:
+                    with closing(connect_as_node(self._address(each), secret, 10.0)) as wire:
                         return ask_facts(wire, *words)
                 except Refused as error:
                     reason = str(error)

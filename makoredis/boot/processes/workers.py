@@ -273,8 +273,8 @@ class Workers:
         assert member is not None
         config.directory = str(self.directory(number))
         table.set_at_start("unixsocket", "")
-        table.set_at_start("sentinel-port", "0")
-        table.set_at_start("sentinel-tls-port", "0")
+        config.unwritten = ("sentinel-port", "sentinel-tls-port")
+        table.values |= dict.fromkeys(config.unwritten, "0")
         table.set_at_start("http-port", str(_shifted(table.integer("http-port"), number)))
         if number > self.count:  # it only gives its shards away
             config.places = replace(config.places, port=plain, tls_port=with_tls)

@@ -58,7 +58,7 @@ def configure(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
             check_sentinel_parameter(table, name, table[name])
         except BadValue as error:
             raise ConfigError(f"{file.path or 'command line'}: {name}: '{table[name]}': {error}") from None
-    config.file = options.config
+    config.file, config.node_name = options.config, node.name
     config.cluster_client_ports = node.cluster_client_port, node.cluster_client_tls_port
     config.cluster_replica_ports = node.cluster_replica_port, node.cluster_replica_tls_port
     config.users, config.renamed = options.redis_conf.users, options.redis_conf.renamed

@@ -11,6 +11,7 @@ from makoredis.base import console
 from makoredis.base.addresses import is_loopback
 from makoredis.base.config import ConfigError
 from makoredis.base.ids import NodeId
+from makoredis.base.own_user import is_own_user
 from makoredis.base.record import changed
 from makoredis.base.tls import READABLE
 from makoredis.base.uptime import uptime_seconds
@@ -19,7 +20,6 @@ from makoredis.cluster.net.messages import Credentials, Hello, PeerMessage, Quie
 from makoredis.cluster.net.transport import Transport
 from makoredis.cluster.node import hello_of
 from makoredis.cluster.settings import NodeSettings
-from makoredis.server.net.peer_guard import is_own_user
 
 STDIN = 0
 READ_BYTES = 4096

@@ -20,6 +20,7 @@ from makoredis.base.levels import LEVEL_MIN
 from makoredis.base.record import changed
 from makoredis.cluster.hosting.driver import Hosting
 from makoredis.cluster.identity import registry
+from makoredis.cluster.identity.agreement import LOGGED_FILES, Agreement, key_names
 from makoredis.cluster.identity.levels import Levels, old_peer_refusal
 from makoredis.cluster.identity.screening import Screening
 from makoredis.cluster.membership.driver import Membership
@@ -83,11 +84,15 @@ class NodeIdentity:
         self._rng = rng
         self._outbox = outbox
         self.book = membership.book
+        self.agreement = Agreement(self._settings.id, outbox)
         self.refusal: str | None = None
         """The error for every use of data, once a cluster has claimed this node's address for a member."""
         self._busy_until = 0.0
         self._quorum_since: float | None = None
         self._has_met_data = False
+        self._has_had_leader = False
+        self._doubted_since: float | None = None
+        """Since then this node is declared lost and has no majority. After a pause, its peers need time to call."""
         self._old_peer = ""
         """Why the last caller of an earlier release was refused."""
         self._reported = ""
@@ -167,6 +172,11 @@ class NodeIdentity:
             )
         if self.cluster_id or self._has_met_data or not self._settings.members:
             return "this node is empty and does not vote until a majority of the cluster has admitted it"
+        if differences := self._differences():
+            return (
+                f"this node is empty and founds no cluster, because the first members' files or flags differ in "
+                f"{key_names(differences)}; make them equal, and restart the nodes that you change"
+            )
         if awaited := self._awaited():
             return (
                 f"this node is empty and founds no cluster, because node {awaited[0]} may have data: something runs at "
@@ -261,12 +271,28 @@ class NodeIdentity:
         return self._screening.refusal(hello, self._credentials(), known, self.lost()) or self.levels.refusal(hello)
 
     def refused(self, node: NodeId, refusal: Refusal) -> None:
-        """Raises: Fatal for a lost node."""
-        check_not_lost(node, refusal)
+        """Raises: Fatal for a lost node, unless it is part of a majority that serves."""
+        if not (refusal.is_lost and self._outvotes(node)):
+            check_not_lost(node, refusal)
         if refusal.reason and self._may_follow_stranger():
             self._has_met_data = True
             with suppress(StorageError):
                 self._save(cluster_id="")
+
+    def _outvotes(self, recovered: NodeId) -> bool:
+        """Returns whether this node goes on although another has declared it lost, because it may have later writes."""
+        if not self._has_had_leader or self._transport is None:
+            return False
+        members = [hello.node for hello in self.callers() if hello.credentials.standing is Standing.MEMBER]
+        has_majority = has_quorum(self._latest(), {self._settings.id, *map(NodeId, members)})
+        problem = f"node {recovered} was recovered as a cluster of its own beside this majority; stop one of them"
+        if has_majority and problem != self._reported:
+            self._reported = problem
+            console.log("warning", problem)
+        if has_majority or self._doubted_since is None:
+            self._doubted_since = None if has_majority else self._transport.now()
+            return True
+        return self._transport.now() < self._doubted_since + QUIET_SECONDS
 
     def _may_follow_stranger(self) -> bool:
         """Whether this node has never voted, and has its cluster's id only from a caller that is gone."""
@@ -300,7 +326,10 @@ class NodeIdentity:
         transport = self._transport
         if transport is None:
             return
+        self._has_had_leader |= self._membership.metadata.leader is not None
         self._drop_refused(transport)
+        if self.levels.active < LOGGED_FILES:
+            self.agreement.send(self.callers())
         with suppress(StorageError):  # the disk is full; the next tick tries again
             self._learn_cluster(transport)
             self._advance(transport)
@@ -348,7 +377,9 @@ class NodeIdentity:
                 self._save(standing=int(Standing.REPLACING))
         elif self.standing is Standing.EMPTY and self._may_found(transport):
             self._save(standing=int(Standing.FOUNDING))
-        is_due = self._is_displaced() or transport.now() - self._attached_at > REPORT_SECONDS
+        is_due = (
+            self._is_displaced() or bool(self._differences()) or transport.now() - self._attached_at > REPORT_SECONDS
+        )
         if record is None and self.standing < Standing.FOUNDING and is_due and self._reported != self.problem():
             self._reported = self.problem()
             console.log("warning", self._reported)
@@ -376,7 +407,15 @@ class NodeIdentity:
         if self._quorum_since is None:
             self._quorum_since = now
         has_waited = now - self._quorum_since >= FOUNDING_SECONDS and not self._awaited()
-        return first.members() <= empty or (self._settings.founds_with_majority and has_waited)
+        is_complete = first.members() <= empty or (self._settings.founds_with_majority and has_waited)
+        return is_complete and self._differences() == {}
+
+    def _differences(self) -> dict[bytes, NodeId] | None:
+        """Returns `Agreement.differences` for the first members of a new cluster, unless one runs 0.10.0."""
+        peers = [hello for hello in self.callers() if hello.node in self._settings.members]
+        levels = [self.levels.highest, *(hello.level_max for hello in peers)]
+        is_new = not self.is_admitted and not self._has_met_data and min(levels) >= LOGGED_FILES
+        return self.agreement.differences(peers) if is_new else {}
 
     def _absent(self) -> list[NodeId]:
         """Returns the members that are not accepted as callers."""

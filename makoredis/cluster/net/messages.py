@@ -119,6 +119,8 @@ class Hello(Wire, tag=1):
     """The number of the caller's databases."""
     sentinel_ports: tuple[int, int] = (0, 0)
     """Where clients reach its Sentinel, without and with TLS; 0: nowhere."""
+    states_settings: bool = False
+    """Whether its files state users or shared parameters, so that `StatedSettings` follow."""
 
 
 class Consensus(Wire, tag=2):
@@ -468,7 +470,7 @@ class SettingsRequest(Wire, tag=100):
     """Of those that the sender has."""
     edits: bytes
     has_joined: bool
-    """Whether the sender was started with `--join`, and needs the values of the others' files too."""
+    """Whether the sender needs the members' files in the log: it has come by `--join`, or still follows its own."""
 
 
 class SettingsNews(Wire, tag=101):
@@ -479,6 +481,13 @@ class SettingsNews(Wire, tag=101):
     incarnation: int = 0
     number: int = 0
     """Of the request that it answers, if any."""
+
+
+class StatedSettings(Wire, tag=102):
+    """The digests of the users and shared parameters in the sender's files (`identity.agreement`)."""
+
+    incarnation: int
+    digests: dict[bytes, bytes]
 
 
 class BackupRequest(Wire, tag=103):
@@ -542,6 +551,7 @@ PeerMessage = (
     | FetchMetadata
     | SettingsRequest
     | SettingsNews
+    | StatedSettings
     | BackupRequest
     | BackupResponse
     | Holds

@@ -127,13 +127,15 @@ class ArchivedMoment:
     def definitions(self) -> tuple[Keyspace, Entries, Entries]:
         """Returns the function libraries and the catalog, the cluster's settings, and those of the node's files.
 
-        A file's value ends with the first version of the settings that has its key. Later ones may omit a deleted user.
+        A value counts as the files' until a version of the settings has another one.
         """
         backup = self.backup
         space, entries, of_files = backup.definitions(), backup.head.settings, backup.head.file_settings
         for record in valid_records([], backup.log(METADATA), backup.ts, backup.knowledge):
             apply_again(space, record.effects)
             if isinstance(logged := space.by_id[0].get(SETTINGS_KEY), bytes):
-                entries = _with_standby_copy(decode_settings(logged).entries, entries)
-                of_files = {key: value for key, value in of_files.items() if key not in entries}
-        return space, restorable(entries), of_files
+                settings = decode_settings(logged)
+                entries = _with_standby_copy(settings.entries, entries)
+                now = entries if settings.is_whole else of_files | entries
+                of_files = {key: value for key, value in of_files.items() if now.get(key) == value}
+        return space, restorable({key: entries[key] for key in entries if key not in of_files}), restorable(of_files)

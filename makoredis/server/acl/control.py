@@ -6,12 +6,14 @@ whose user is gone, or that listen to channels which their user has lost, are cl
 has lost is refused.
 """
 
+import socket
 from collections.abc import Callable
 from copy import deepcopy
 from pathlib import Path
 
 from makoredis.base.errors import ClientError, Fatal, printable
 from makoredis.base.files import replace_file
+from makoredis.base.own_user import is_own_user
 from makoredis.base.yaml_text import as_utf8
 from makoredis.cluster.node import Node
 from makoredis.commands.table import CommandRow
@@ -24,6 +26,7 @@ from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.modes import Login
 from makoredis.server.sessions.session import Session
 from makoredis.server.stats.redaction import HIDDEN
+from makoredis.server.users.node_login import NODE_USER, node_user, shows_secret
 from makoredis.server.users.selector import BadRule, has_spaces
 from makoredis.server.users.user import DEFAULT, Denied, User, hash_of, join_selectors, password_rules, user_from
 
@@ -58,8 +61,9 @@ class AccessControl:
         self.audit = Audit(node, config)
         self.is_audited = self.audit.is_on
         self.on_change = on_change
-        self.default = _default_user()
+        self.default = default_user()
         self.users: dict[bytes, User] = {DEFAULT: self.default}
+        self._node_user = node_user()
         self.early_logins: dict[int, bytes] | None = None
         """By session, the hash of its password, while the users here may be outdated after a start."""
         self._early_certificates: dict[int, bytes] = {}
@@ -83,7 +87,7 @@ class AccessControl:
         Raises: Fatal.
         """
         named = _named_users(self.config)
-        for user in _with_default(named, _default_user(), self.config).values():
+        for user in _with_default(named, default_user(), self.config).values():
             self._install(user)
         return list(named)
 
@@ -228,16 +232,37 @@ class AccessControl:
         self.log.add(session, reason.name.lower(), context, shown, user.name)
         self.audit.denied(session, row, reason.name.lower(), context)
 
+    def user_of(self, session: Client, name: bytes, password: bytes) -> User | None:
+        """Returns the user that accepts a login, if any."""
+        if (user := self.users.get(name)) is not None:
+            return user if user.accepts(password) else None
+        secret = self.config.table["masterauth"]
+        is_node = name == NODE_USER and (shows_secret(password, secret) or self._is_owner(session))
+        return self._node_user if is_node else None
+
+    def _is_owner(self, session: Client) -> bool:
+        """Returns whether a client runs as this node's system user, which stands in for a missing `masterauth`."""
+        if self.config.table["masterauth"] or not isinstance(session, Session) or session.is_internal:
+            return False
+        sock = session.connection.sock
+        return sock.family != socket.AF_UNIX and is_own_user(sock)
+
+    def is_stranger(self, session: Client) -> bool:
+        """Returns whether a session is admitted only because this restarted node knows of no password yet."""
+        if self.early_logins is None or session.user is self._node_user:
+            return False
+        return not (self.has_early_password(session) or self._is_owner(session))
+
     def log_in(self, session: Client, name: bytes, password: bytes) -> None:
         """Makes a session that user's. Raises: ClientError WRONGPASS, which is noted in the log."""
-        user = self.users.get(name)
-        if user is None or not user.accepts(password):
+        user = self.user_of(session, name, password)
+        if user is None:
             if isinstance(session, Session):  # else it is foreseen, not tried
                 context = "toplevel" if session.multi is None else "multi"
                 word = session.last_command[0] if session.last_command else b"AUTH"
                 self.log.add(session, "auth", context, word, name)
                 if self.is_audited:
-                    shown = HIDDEN if user is None else name  # an unknown name may be a password
+                    shown = name if name in self.users else HIDDEN  # an unknown name may be a password
                     self.audit.login(session, shown, "AUTH", has_succeeded=False)
             raise ClientError("WRONGPASS invalid username-password pair or user is disabled.")
         if self.early_logins is not None:
@@ -298,7 +323,7 @@ class AccessControl:
             if named is not None and named.is_enabled:
                 if named is not session.user or not session.authenticated:
                     self._become(session, named, "certificate", _CERTIFICATE)
-            elif not session.user.is_open() and not self.has_early_password(session):
+            elif not (session.user.is_open() or session.user is self._node_user or self.has_early_password(session)):
                 self.log_out(session)
         self.early_logins = None
         self._early_certificates.clear()
@@ -318,7 +343,7 @@ class AccessControl:
 
 def check_users(config: Config) -> dict[bytes, User]:
     """Returns the configured users, as a start reads them. Raises: Fatal."""
-    return _with_default(_named_users(config), _default_user(), config)
+    return _with_default(_named_users(config), default_user(), config)
 
 
 def _named_users(config: Config) -> dict[bytes, User]:
@@ -430,7 +455,8 @@ def user_name(session: Client) -> bytes:
     return session.user.name
 
 
-def _default_user() -> User:
+def default_user() -> User:
+    """Returns the default user of a server without any configuration."""
     return user_from(DEFAULT, [b"+@all", b"~*", b"&*", b"on", b"nopass"])
 
 

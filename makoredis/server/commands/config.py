@@ -1,13 +1,14 @@
 """CONFIG: parameters at run time."""
 
 from copy import deepcopy
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from makoredis.base.config import SECRET_PARAMETERS, ConfigError
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import wrong_arity
 from makoredis.server.config import redis_conf
-from makoredis.server.config.config_file import rewrite
+from makoredis.server.config.config_file import parameters_of, rewrite
 from makoredis.server.lookup.routes import session_command
 from makoredis.server.sessions.session import Session
 from makoredis.server.settings.model import SHARED_PARAMETERS, SHOWS_CLUSTER
@@ -46,15 +47,16 @@ def config_resetstat(server: "Server", session: Session) -> Reply:
 
 @session_command("CONFIG|REWRITE", "Persists the effective configuration to file.")
 def config_rewrite(server: "Server", session: Session) -> Reply:
-    file = server.config.file
+    config, file = server.config, server.config.file
     if file is None or file == redis_conf.STDIN:
         raise ClientError("ERR The server is running without a config file")
     local = server.settings.local
     written = local.parameters(SHARED_PARAMETERS)
     table = deepcopy(server.config.table)
-    if table["shows-cluster"] == "except-info" and SHOWS_CLUSTER not in local.stated:
+    if table["shows-cluster"] == "except-info" and SHOWS_CLUSTER not in local.of_files:
         table.set_at_start("shows-cluster", "auto")  # the node has set it, and Redis would refuse the line
     try:
+        table.values |= _as_in_file(file, config.unwritten)
         if redis_conf.is_redis_conf(file):
             has_users = server.acl.file() is None
             users, password = server.acl.lines() if has_users else [], server.config.requirepass
@@ -62,12 +64,18 @@ def config_rewrite(server: "Server", session: Session) -> Reply:
             redis_conf.rewrite(file, table, users, resets_default=is_revoked)
             written |= local.users(server.acl.users if has_users else ())
         else:
-            rewrite(file, table)
+            rewrite(file, table, config.node_name, config.at_start | {name: table[name] for name in config.unwritten})
     except (OSError, ConfigError) as error:
         reason = error.strerror if isinstance(error, OSError) else error
         raise ClientError(f"ERR Rewriting config file: {reason}") from None
     server.settings.saved(written)
     return OK
+
+
+def _as_in_file(file: str, names: tuple[str, ...]) -> dict[str, str]:
+    """Returns the values that a file gives some parameters. Raises: ConfigError."""
+    stated = (redis_conf.parameters_of if redis_conf.is_redis_conf(file) else parameters_of)(Path(file))
+    return {name: stated[name] for name in names if name in stated}
 
 
 def _is_local(session: Session) -> bool:

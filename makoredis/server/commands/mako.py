@@ -17,6 +17,7 @@ from makoredis.base.errors import Busy, ClientError, NotLeader, printable
 from makoredis.base.ids import NODE_ID_MAX, NodeId, ShardId
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import changed
+from makoredis.cluster.identity.agreement import LOGGED_FILES
 from makoredis.cluster.topology.members import (
     Address,
     added,
@@ -555,7 +556,17 @@ def mako_finalize(server: "Server", session: Client) -> Reply:
             f"ERR cannot raise the feature level to {LEVEL_MAX}: {'; '.join(outdated)}. Restart these tools with the "
             "new version, or stop them"
         )
-    return _propose(server, session, [b"MAKO", b"FINALIZE"], server.node.levels.finalized)
+    return _propose(server, session, [b"MAKO", b"FINALIZE"], lambda current: _finalized(server, current))
+
+
+def _finalized(server: "Server", current: Configuration) -> Configuration:
+    """Raises: ClientError."""
+    identity = server.node.identity
+    target = identity.levels.finalized(current)
+    if identity.levels.active < LOGGED_FILES <= notes_of(target).level:
+        peers = [hello for hello in identity.callers() if hello.node in current.members()]
+        identity.agreement.check_finalize(peers, server.settings.local.committed.entries)
+    return target
 
 
 @session_command("MAKO|SNAPSHOT", "Writes a checkpoint of this node now, and replies when it is on disk.")

@@ -36,6 +36,11 @@ class Config:
         self._named_unused: set[str] = set()
         self.file: str | None = None
         """The file that CONFIG REWRITE writes; None without one."""
+        self.node_name = ""
+        """The name of this node's entry in that file."""
+        self.at_start = dict(self.table.values)
+        self.unwritten: tuple[str, ...] = ()
+        """CONFIG REWRITE leaves these parameters to the first worker, because this one does not follow them."""
         self.users: list[list[bytes]] = []
         """Users that are named there, if it is a redis.conf: the name, and the rules."""
         self.renamed: dict[str, str] = {}

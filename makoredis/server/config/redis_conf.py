@@ -6,13 +6,14 @@ import sys
 from glob import glob
 from pathlib import Path
 
-from makoredis.base.config import OWN_KEYS, ConfigError
+from makoredis.base.config import OWN_KEYS, ConfigError, FileConfig
 from makoredis.base.errors import printable
-from makoredis.base.files import replace_file
 from makoredis.base.yaml_text import as_utf8
 from makoredis.commands.table import TABLE
+from makoredis.server.config.config_file import understood
 from makoredis.server.config.directives import BUILT_IN_MODULES, MODULE_PREFIXES, PASSED_OVER, SYNONYMS
 from makoredis.server.config.parameters import ALIASES, PARAMETERS, BadValue, ParameterTable
+from makoredis.server.config.read_back import WRITTEN, replace_if_read_back
 from resp.inline import quote_word, split_words
 
 STDIN = "-"
@@ -23,6 +24,8 @@ _LISTS = (*_GATHERED, "bind", "latency-tracking-info-percentiles", "oom-score-ad
 """Several words, which Redis reads as several arguments."""
 _PERSISTENCE = ("appendonly", "appendfsync", "save")
 """These decide the durability of a file that does not state it."""
+_STANDALONE = "standalone-durability"
+"""CONFIG REWRITE keeps the log by this directive. A line `durability interval` would also count beside peers."""
 _REFUSED = {
     "cluster-enabled": "conf/3shard.yml describes a cluster of makoredis",
     "loadmodule": "modules cannot be loaded; those of Redis 8 are built in",
@@ -53,6 +56,8 @@ class RedisConf:
         """Commands that get another name, or none (empty), in capitals."""
         self.passed_over: list[str] = []
         """Directives that are no parameters here, and have no effect."""
+        self.keeps_log = False
+        """Whether there is a line `standalone-durability interval`."""
         self.has_file = False
         self._reading: list[str] = []
         """These files are being read; each includes the next."""
@@ -86,6 +91,8 @@ class RedisConf:
         if name == "include" and values:
             for path in sorted(glob(value)) or [value]:
                 self.read(path)
+        elif name == _STANDALONE and value == "interval":
+            self.keeps_log = True
         elif name == "user" and values:
             self.users.append(values)
         elif name == "rename-command" and len(values) == 2:
@@ -120,7 +127,9 @@ class RedisConf:
         said = self.parameters
         if said.get("appendonly") == "yes":
             return "sync" if said.get("appendfsync") == "always" else "interval"
-        return "memory" if said.get("save") == "" else None
+        if said.get("save") == "":
+            return "interval" if self.keeps_log else "memory"
+        return None
 
 
 def _is_passed_over(name: str, values: list[bytes]) -> bool:
@@ -135,19 +144,19 @@ def rewrite(name: str, table: ParameterTable, users: list[bytes], *, resets_defa
     Args:
         users: as lines of the file, all of them.
         resets_default: whether the default user's line has to undo `requirepass`.
-    Raises: OSError, ConfigError if the file is not valid any more.
+    Raises: OSError, ConfigError if the file is not valid any more, or could not have some value.
     """
     there = RedisConf()
     there.read(name)
     changed = {
         each: directive_line(each, table[each])
-        for each, parameter in PARAMETERS.items()
-        if parameter.access in ("mutable", "protected")
-        and each != "dir"  # the file says what the data directory is in
-        and table[each] != there.parameters.get(each, table.defaults[each])
+        for each in WRITTEN
+        if table[each] != there.parameters.get(each, table.defaults[each])
     }
     if not changed.keys().isdisjoint(_PERSISTENCE) and _is_less_durable(there, table):
-        changed["durability"] = directive_line("durability", table["durability"])
+        is_implied = table["durability"] == "interval" and "durability" not in there.parameters
+        word = _STANDALONE if is_implied else "durability"
+        changed[word] = directive_line(word, table["durability"])
     lines: list[bytes] = []
     old = as_utf8(Path(name).read_bytes()).splitlines()
     last_include = max((at for at, line in enumerate(old) if _directive(line) == "include"), default=-1)
@@ -166,12 +175,23 @@ def rewrite(name: str, table: ParameterTable, users: list[bytes], *, resets_defa
     added = [*rest.values(), *(_user_lines(users, included) if users else ())]
     if added and MARK not in lines:
         lines.append(MARK)
-    replace_file(Path(name), b"".join(line + b"\n" for line in (*lines, *added)))
+    if not (table.integer("port") or table.integer("tls-port") or table["unixsocket"]) and "port" in changed:
+        raise ConfigError("with port 0, the next start would listen nowhere")
+    content = b"".join(line + b"\n" for line in (*lines, *added))
+    replace_if_read_back(Path(name), content, parameters_of, table, WRITTEN)
+
+
+def parameters_of(path: Path) -> dict[str, str]:
+    """Returns the parameters of a redis.conf as a start takes them. Raises: ConfigError."""
+    conf = RedisConf()
+    conf.read(str(path))
+    return understood(FileConfig(path=path, parameters=conf.parameters))
 
 
 def _is_less_durable(file: RedisConf, table: ParameterTable) -> bool:
     """Returns whether a start from the rewritten file would be less durable than the running server."""
     rewritten = RedisConf()
+    rewritten.keeps_log = file.keeps_log
     rewritten.parameters = {name: table[name] for name in _PERSISTENCE}
     rank = ("memory", "interval", "sync").index
     return rank(file.parameters.get("durability") or rewritten.durability() or "sync") < rank(table["durability"])

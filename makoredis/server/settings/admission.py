@@ -86,7 +86,7 @@ class Admission:
     def _shows_own_copy(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         """Returns whether this node would answer a command from users or definitions that may be outdated."""
         if not route.is_data:
-            return self._is_refused_login(argv)
+            return self._is_refused_login(session, argv)
         if route.name in QUESTIONS or route.name in _DROPS_INDEX:
             catalog = self._node.definitions().catalog
             is_read_here = index_entry(argv[1]) not in catalog and find_alias(catalog, argv[1]) is None
@@ -109,7 +109,7 @@ class Admission:
 
     def _is_exempt(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         if route.name in ("AUTH", "HELLO"):
-            return not self._is_refused_login(argv)
+            return not self._is_refused_login(session, argv)
         if route.name in _FOR_ANYONE or route.name.startswith(("COMMAND|", "SENTINEL|")):
             return route.name != "SENTINEL|FAILOVER"
         if route.name == "CONFIG|GET" and all(name.lower().decode("latin-1") not in SECRET_PARAMETERS for name in argv):
@@ -122,13 +122,17 @@ class Admission:
         is_tuning = route.name == "CONFIG|SET" and _TUNED.issuperset(name.lower() for name in argv[2::2])
         if (is_tuning or route.name == "SHUTDOWN") and is_local(session.connection.sock):
             return True
-        return route.name.startswith(_WITH_PASSWORD) and self._acl.has_early_password(session)
+        return route.name.startswith(_WITH_PASSWORD) and self._has_last_password(session)
+
+    def _has_last_password(self, session: Session) -> bool:
+        """An empty node knows only the passwords of its files, which the cluster may have revoked long ago."""
+        return self._node.identity.is_admitted and self._acl.has_early_password(session)
 
     def shows_secrets(self, session: Session) -> bool:
         """Whether CONFIG GET may. The cluster may have a password that this node has yet to learn."""
-        return self.is_confirmed or session.is_internal or self._acl.has_early_password(session)
+        return self.is_confirmed or session.is_internal or self._has_last_password(session)
 
-    def _is_refused_login(self, argv: list[bytes]) -> bool:
+    def _is_refused_login(self, session: Session, argv: list[bytes]) -> bool:
         """The cluster may know these credentials."""
         if argv[0].upper() == b"AUTH":
             if len(argv) == 2 and not self._acl.has_passwords():
@@ -137,10 +141,7 @@ class Admission:
         else:
             words = [word.upper() for word in argv]
             credentials = argv[words.index(b"AUTH") + 1 :][:2] if b"AUTH" in words else []
-        if len(credentials) < 2:
-            return False
-        user = self._acl.users.get(credentials[0])
-        return user is None or not user.accepts(credentials[1])
+        return len(credentials) == 2 and self._acl.user_of(session, *credentials) is None
 
     def park(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Keeps a command, and with it all of the session's that follow."""

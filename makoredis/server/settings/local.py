@@ -1,7 +1,7 @@
-"""The users and shared parameters in force on this node: its files, overridden by the cluster's settings, overridden
-by its own edits that the cluster has not committed yet.
+"""The users and shared parameters in force on this node: the cluster's, and its own edits that are not committed yet.
+Its configuration is only a source of edits: a start submits what has changed there since the previous start.
 
-The last two are in a file of the data directory. A restart therefore begins with them, even on a witness, before the
+Both are in a file of the data directory. A restart therefore begins with them, even on a witness, before the
 metadata group's log is applied, and with durability `memory`.
 """
 
@@ -15,18 +15,21 @@ from zlib import crc32
 from makoredis.base import console
 from makoredis.base.errors import Fatal, printable
 from makoredis.base.files import replace_file
+from makoredis.base.levels import LEVEL_MIN
 from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
 from makoredis.cluster.node import Node
-from makoredis.server.acl.control import AccessControl, check_users
+from makoredis.server.acl.control import AccessControl, check_users, default_user
 from makoredis.server.config.config import Config
-from makoredis.server.config.parameters import ALIASES
+from makoredis.server.config.parameters import ALIASES, PARAMETERS
 from makoredis.server.settings.model import (
     COLD_VALUES,
     CREATED,
     DEFAULT_USER,
     ENCODING_LIMITS,
+    LOGINS,
     PAUSE,
     REQUIREPASS,
+    SENTINEL_LOGIN,
     SHARED_PARAMETERS,
     SHOWS_CLUSTER,
     USER,
@@ -50,7 +53,6 @@ FILE = "settings"
 REPEAT_SECONDS = 60.0
 """For so long, an ACL command that repeats another node's is taken for that of a client that sends it to all nodes."""
 _CRC_BYTES = 4
-_REMEDY = "change them with CONFIG SET or ACL SETUSER"
 
 
 class Stored(Wire):
@@ -78,19 +80,15 @@ class LocalSettings:
         self._path = node.store.directory.path / FILE
         self.committed = Settings()
         self.pending: list[Edit] = []
-        self.stated: Entries = {}
+        self.of_files: Entries = {}
         """What this node's files and command line said at its start."""
         self.failure = ""
         """Why the file could not be written; empty if it is current."""
         self._digests: dict[bytes, bytes] = {}
-        self._sorted_users: list[bytes] | None = None
-        """These are the users' keys in `_digests`, or None if those have changed."""
         self._left_out: dict[bytes, bytes] = {}
         self._in_force: Entries = {}
-        self._uncommitted: set[bytes] = set()
-        """These keys are in force only by this node's pending edits."""
-        self._at_start: Entries = {}
-        """These are the shared parameters and the default user, as the node's files or the defaults gave them."""
+        self._unlogged: Entries = {}
+        """These stated values stand in for missing entries, until the settings are whole."""
         self._saved: dict[bytes, bytes] = {}
         """This is `Settings.saved` of the settings in force."""
         self._repeats_until = -inf
@@ -103,10 +101,8 @@ class LocalSettings:
         Raises: Fatal.
         """
         named = self._acl.start()
-        self.stated = self.parameters(self._config.stated) | self.users(named)
-        self._at_start = self.parameters(SHARED_PARAMETERS) | self.users([DEFAULT])
-        self._digests = {key: digest(value) for key, value in self.stated.items()}
-        self._sorted_users = None
+        self.of_files = self.parameters(self._config.stated) | self.users(named)
+        self._digests = {key: digest(value) for key, value in self.of_files.items()}
         stored = _read(self._path)
         known = stored or Stored(Settings())
         self._audit(sorted({key for key, _ in known.stated.items() ^ self._digests.items()}))
@@ -114,17 +110,26 @@ class LocalSettings:
         if stored is not None:
             self.pending = stored.pending
             self._enqueue(self._file_edits(stored))
-        if self._acl.has_passwords():
-            self.stated |= self.users([DEFAULT])
+        if REQUIREPASS in self.of_files and self._acl.has_passwords():
+            self.of_files |= self.users([DEFAULT])
+        self._unlogged = self.of_files
         self._refresh()
         self._config.preview({})
-        self.restore_password()
-        if self._stored() != known:
+        self.restore_guards()
+        if self._stored() != known or (stored is None and self._node.is_replicated):  # the next start compares
             self.save()
-        overridden = [key for key, value in self.stated.items() if self._in_force.get(key, value) != value]
-        if overridden:
-            names = ", ".join(map(printable, sorted(overridden)))
-            console.log("warning", f"changed at run time, so the configuration does not apply to: {names}; {_REMEDY}")
+
+    def digests(self) -> dict[bytes, bytes]:
+        """Returns the digests of the stated values that are not the defaults, for a comparison between nodes."""
+        return {key: digest(value) for key, value in self.of_files.items() if value != _default(key)}
+
+    def report_overridden(self) -> None:
+        """Logs where the cluster's values are not those of this node's files."""
+        if keys := [key for key, value in self.of_files.items() if self._value(key) != value]:
+            names, remedy = ", ".join(map(printable, sorted(keys))), "change them with CONFIG SET or ACL SETUSER"
+            console.log("warning", f"changed at run time, so the configuration does not apply to: {names}; {remedy}")
+        if REQUIREPASS in self._left_out and self._config.requirepass:
+            console.log("warning", 'the password stays without its line; CONFIG SET requirepass "" removes it')
 
     def _audit(self, keys: list[bytes]) -> None:
         users = [key.removeprefix(USER) for key in keys if key.startswith(USER)]
@@ -132,36 +137,40 @@ class LocalSettings:
 
     def _file_edits(self, stored: Stored) -> list[Edit]:
         """Returns what has changed since the files last stated it. A deleted parameter returns to its default."""
-        lacking = self.stated.keys() - self.committed.entries.keys() if self.committed.shares_files else ()
-        before = {key: known for key, known in stored.left_out.items() if key not in lacking} | stored.stated
-        new = {key: value for key, value in self.stated.items() if before.get(key) != self._digests[key]}
-        removed = [key for key in before if key.startswith(USER) and key not in self.stated and key != DEFAULT_USER]
-        deleted = [key for key in stored.stated.keys() - self.stated.keys() if _has_default(key, stored.stated[key])]
+        before = stored.left_out | stored.stated
+        new = {key: value for key, value in self.of_files.items() if before.get(key) != self._digests[key]}
+        removed = [key for key in before if key.startswith(USER) and key not in self.of_files and key != DEFAULT_USER]
+        deleted = [key for key in stored.stated.keys() - self.of_files.keys() if _has_default(key, stored.stated[key])]
         defaults = self.parameters(key.decode() for key in deleted)
         changes = new | dict.fromkeys(removed) | {key: v for key, v in defaults.items() if digest(v) != before[key]}
-        self._left_out = {key: before[key] for key in before if key not in self.stated and key not in changes}
+        self._left_out = {key: before[key] for key in before if key not in self.of_files and key not in changes}
         return self.edits(changes, Source.EDITED_FILE)
 
-    def restore_password(self) -> None:
-        """At a start, and again once the leader has answered: the files' password holds if the cluster has none."""
-        if DEFAULT_USER in self.stated and not is_open(self.stated[DEFAULT_USER]) and self._acl.is_open():
-            has_parameter = self.stated.get(REQUIREPASS, [b""]) != [b""]
-            key = REQUIREPASS if has_parameter else DEFAULT_USER
-            console.log("warning", "the password was removed at run time; the one in this node's configuration holds")
-            self._audit([key])
-            self.submit(self.edits({key: self.stated[key]}, Source.START_PASSWORD))
+    def restore_guards(self) -> None:
+        """Submits the logins of this node's files that the cluster lacks, so that no port is left open."""
+        stated, keys = self.of_files, list[bytes]()
+        default = stated.get(DEFAULT_USER)
+        lacks_password = default is not None and not is_open(default) and self._acl.is_open()
+        if lacks_password or self._is_lacking(DEFAULT_USER):
+            keys.append(REQUIREPASS if stated.get(REQUIREPASS, [b""]) != [b""] else DEFAULT_USER)
+        if self._is_lacking(SENTINEL_LOGIN[1]):
+            keys += filter(self._is_lacking, SENTINEL_LOGIN)
+        if keys:
+            names = ", ".join(map(printable, keys))
+            console.log("warning", f"the cluster has no such login, so this node's configuration holds for: {names}")
+            self._audit(keys)
+            self.submit([Edit(key, stated[key], default_user=default, source=Source.START_PASSWORD) for key in keys])
 
-    def _file_users(self) -> list[bytes]:
-        """The default user cannot be deleted."""
-        if self._sorted_users is None:
-            self._sorted_users = sorted(key for key in self._digests if key.startswith(USER) and key != DEFAULT_USER)
-        return self._sorted_users
+    def _is_lacking(self, key: bytes) -> bool:
+        return key in self.of_files and key not in self._in_force and self._value(key) != self.of_files[key]
 
     def list_file_users(self) -> None:
-        """Tells the cluster which users this node's files have, unless it knows. It remembers only their deletion."""
-        own = self._node.settings.id
-        if edited(self.committed, own, self.pending).file_users.get(own, []) != self._file_users():
-            self.submit([Edit(b"", self._file_users(), source=Source.FILE_USERS)])
+        """At feature level 10, tells a leader of 0.10.0 whose deletions it has to remember for this node's files."""
+        if self._node.levels.active == LEVEL_MIN:
+            keys = sorted(key for key in {*self.of_files, *self._digests} - {DEFAULT_USER} if key.startswith(USER))
+            own = self._node.settings.id
+            if edited(self.committed, own, self.pending).file_users.get(own, []) != keys:
+                self.submit([Edit(b"", keys, source=Source.FILE_USERS)])
 
     # -- the values in force
 
@@ -172,7 +181,7 @@ class LocalSettings:
 
     def stated_parameters(self) -> list[bytes]:
         """Returns the names of the shared parameters that this node's files or command line gave at its start."""
-        return sorted(key for key in self.stated if not key.startswith(USER) and key != REQUIREPASS)
+        return sorted(key for key in self.of_files if not key.startswith(USER) and key != REQUIREPASS)
 
     def users(self, names: Iterable[bytes]) -> Entries:
         return {USER + name: None if (user := self._acl.users.get(name)) is None else user.rules() for name in names}
@@ -185,23 +194,21 @@ class LocalSettings:
         self._delete_replaced_users(settings)
         entries, before = dict(settings.entries), self._in_force
         parameters: dict[str, str] = {}
-        gone = [(key, self._without_entry(key)) for key in before.keys() - entries.keys()]
-        for key, value in _differing(entries, before) + gone:
+        gone, self._in_force = before.keys() - entries.keys(), entries
+        if settings.is_whole:
+            gone |= self._unlogged.keys() - entries.keys()
+            self._unlogged = {}
+        for key, value in _differing(entries, before) + [(key, self._value(key)) for key in sorted(gone)]:
             if key.startswith(USER) and (value is not None or key != DEFAULT_USER):
                 self._acl.put_user(key.removeprefix(USER), value)
             elif value is not None and key.decode() in SHARED_PARAMETERS:
                 parameters[key.decode()] = value[0].decode("utf-8", "surrogateescape")
-        self._in_force = entries
-        self._uncommitted = entries.keys() - self.committed.entries.keys() if self.pending else set()
         has_new_state = any(entries.get(key) != before.get(key) for key in (STANDBY, TAKEOVERS, PAUSE))
         if self._config.adopt(parameters) or has_new_state:
             self._on_change()
 
-    def _without_entry(self, key: bytes) -> Value:
-        """Returns the value of a key whose entry has gone. After a dropped edit, that is the node's own value."""
-        if key not in self._uncommitted:
-            return None
-        return self._at_start.get(key, self.stated.get(key) if key in self._digests else None)
+    def _value(self, key: bytes) -> Value:
+        return self._in_force[key] if key in self._in_force else self._unlogged.get(key) or _default(key)
 
     def _delete_replaced_users(self, settings: Settings) -> None:
         """Deletes the users that were deleted and created again since the last refresh, with their connections."""
@@ -232,12 +239,6 @@ class LocalSettings:
             for key, value in entries.items()
         ]
 
-    def share_cold_values(self) -> None:
-        """A cluster whose `maxmemory` is shared gets `cold-values` too if this node has it, as after an upgrade."""
-        is_missing = COLD_VALUES not in self._in_force and b"maxmemory" in self._in_force
-        if is_missing and self._config.data.cold_values and (edits := self.edits(self.parameters(["cold-values"]))):
-            self.submit(edits)
-
     def submit(self, edits: list[Edit]) -> None:
         """Records edits that a command has made on this node."""
         # A user of the cluster that is deleted meanwhile must not come back with its old passwords.
@@ -261,23 +262,18 @@ class LocalSettings:
         """A command has read these from this node's files, or written them there, so they are no edit at a start."""
         if DEFAULT_USER in entries:
             self._digests = {key: known for key, known in self._digests.items() if not key.startswith(USER)}
-            self.stated = {key: old for key, old in self.stated.items() if entries.get(key) or not key.startswith(USER)}
         self._digests |= {key: digest(value) for key, value in entries.items() if value is not None}
-        self._sorted_users = None
 
     def adopt(self, settings: Settings, *, is_repair: bool = False) -> bool:
         """Takes over committed settings if they are newer, or for a repair as new. Returns whether they are."""
         if settings.version + is_repair <= self.committed.version:
             return False
-        # The cluster has forgotten these deletions before it heard of this node's files.
-        revived = sorted((self.committed.entries.keys() - settings.entries.keys()).intersection(self._file_users()))
         before, self.committed = self.committed, settings
-        if revived:
-            listing = Edit(b"", self._file_users(), source=Source.FILE_USERS)
-            self._enqueue([listing, *self.edits(dict.fromkeys(revived))])
         is_own = settings.last_node == self._node.settings.id
         self._repeats_until = -inf if is_own else self._node.now() + REPEAT_SECONDS
         self._refresh()
+        if settings.is_whole and not before.is_whole and self._acl.early_logins is not None:  # before the confirmation
+            self.restore_guards()
         if self._node.is_replicated:  # else the file has the same as edits
             self.save()
             self._check_late_logins(before)
@@ -303,8 +299,14 @@ class LocalSettings:
         return result
 
     def for_backup(self) -> Entries:
-        """The cluster's entries. `requirepass` is in them only as the default user's hash."""
-        return restorable(self._in_force)
+        """Returns the values that a copy gets, except for the `stated` ones. A restore tells the two apart."""
+        stated = self.stated
+        return {key: value for key, value in restorable(self._unlogged | self._in_force).items() if key not in stated}
+
+    @property
+    def stated(self) -> Entries:
+        """The values that a copy gets and that this node's files state too."""
+        return restorable({key: value for key, value in self.of_files.items() if self._value(key) == value})
 
     # -- the file
 
@@ -326,8 +328,16 @@ class LocalSettings:
 
 
 def restorable(entries: Entries) -> Entries:
-    """Returns the entries without the password in the clear, and without the states that only the source is in."""
-    return {key: value for key, value in entries.items() if key not in (REQUIREPASS, STANDBY, PAUSE)}
+    """Returns the entries without the logins in clear text, and without the states that only the source is in."""
+    return {key: value for key, value in entries.items() if key not in (*LOGINS, STANDBY, PAUSE)}
+
+
+def _default(key: bytes) -> Value:
+    """Returns the value of a key that has no entry."""
+    name = key.decode("latin-1")
+    if name in SHARED_PARAMETERS:
+        return [PARAMETERS[name].default.encode()]
+    return default_user().rules() if key == DEFAULT_USER else None
 
 
 def _has_default(key: bytes, last_digest: bytes) -> bool:
@@ -361,7 +371,8 @@ def apply_stored_parameters(config: Config) -> None:
     for name in ENCODING_LIMITS:
         has_line = name in stated or name.encode() in stored.stated
         is_edited = has_line and before.get(name.encode()) != digest([config.table[name].encode()])
-        if (value := entries.get(name.encode())) and not is_edited:
+        value = entries.get(name.encode(), _default(name.encode()) if has_line and stored.settings.is_whole else None)
+        if value and not is_edited:
             values[name] = value[0].decode()
     config.preview(values)
     config.data.cold_values |= has_cold_values(directory)
@@ -393,6 +404,8 @@ def last_known_users(config: Config) -> dict[bytes, User]:
         users = check_users(config)
     except Fatal:
         return {}  # the start reports it
+    if (stored := _read_leniently(Path(config.directory))) is not None and stored.settings.is_whole:
+        users = {DEFAULT: users[DEFAULT]}
     for key, rules in _stored_entries(Path(config.directory)).items():
         if key.startswith(USER):
             users[key.removeprefix(USER)] = user_from(key.removeprefix(USER), rules or [])

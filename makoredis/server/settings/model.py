@@ -28,6 +28,9 @@ USER = b"user "
 """Begins a user's key. A parameter's key is its name."""
 DEFAULT_USER = USER + DEFAULT
 REQUIREPASS = b"requirepass"
+SENTINEL_LOGIN = (b"sentinel-user", b"sentinel-pass")
+LOGINS = (REQUIREPASS, *SENTINEL_LOGIN)
+"""These parameters are in clear text, so no copy has them."""
 PAUSE = b"pause"
 """Its value is `Pause.shared_value`. From feature level 10 on."""
 NO_PAUSE = [b"0", b"0"]
@@ -37,8 +40,10 @@ CREATED = b"created "
 All releases pass such a key on unchanged, so it needs no feature level."""
 
 Value = list[bytes] | None
-"""A parameter's value as one word, or a user's rules; None for a deleted user, while some node's file still has it."""
+"""A parameter's value as one word, or a user's rules; None for a deleted user."""
 Entries = dict[bytes, Value]
+SAVED_DELETED_MAX = 1000
+"""`Settings.saved` keeps the digests of this many deleted users, and forgets the oldest first."""
 
 
 class Source(IntEnum):
@@ -50,9 +55,9 @@ class Source(IntEnum):
     SAVED_FILE = 2
     """ACL SAVE or CONFIG REWRITE has written it. Another node that reads the same file must not take it for an edit."""
     START_PASSWORD = 3
-    """Its files have a password, and it has started. That counts only while the cluster has none."""
+    """The node's files have a login that guards a port. It counts only while the cluster has no such guard."""
     FILE_USERS = 4
-    """The value lists the keys of the users in its files."""
+    """For `Settings.file_users`."""
 
 
 class Author(Wire):
@@ -94,24 +99,26 @@ class Settings(Wire):
 
     version: int = 0
     entries: Entries = field(default_factory=dict)
-    """They take precedence over the nodes' files."""
+    """A missing parameter has its default, and a missing user does not exist. But see `is_whole`."""
     applied: dict[int, int] = field(default_factory=dict)
     """By node, the number of its last edit."""
     saved: dict[bytes, bytes] = field(default_factory=dict)
     """By key, the digest of the value that a node has last written to a file. See also `CREATED`."""
     shares_files: bool = False
-    """Whether a node has come by `--join`. The values of files are entries from then on."""
+    """Only 0.10.0 reads this: whether some node's files have been logged, because another one came by `--join`."""
     last_request: tuple[bytes, int] = (b"", 0)
     last_node: int = 0
     """Of the last edit."""
     file_users: dict[int, list[bytes]] = field(default_factory=dict)
-    """By node, the keys of the users in its files, if there are any."""
+    """Only 0.10.0 reads this: by node, the users in its files, whose deletion that release has to remember."""
     compared_version: int = 0
     """The version that the last edit with a `seen_version` has made."""
     changed_us: int = 0
     """The leader has made this version at this time of its wall clock; from feature level 10 on."""
     dropped: dict[int, int] = field(default_factory=dict)
     """By node, the number of its last edit whose author had lost the right to it."""
+    is_whole: bool = False
+    """Whether the members' files are logged. Until then, as at feature level 10, they stand in for missing entries."""
 
 
 decode_settings: Callable[[bytes], Settings] = wire_decoder(Settings)
@@ -120,7 +127,7 @@ decode_edits: Callable[[bytes], list[Edit]] = wire_decoder(list[Edit])
 
 def decides_rights(key: bytes) -> bool:
     """Returns whether an entry decides what clients may do. A parameter that only tunes the cluster does not."""
-    return key in (REQUIREPASS, b"sentinel-user", b"sentinel-pass") or key.decode("latin-1") not in SHARED_PARAMETERS
+    return key in LOGINS or key.decode("latin-1") not in SHARED_PARAMETERS
 
 
 def digest(value: Value) -> bytes:
@@ -151,23 +158,19 @@ def edited(settings: Settings, node: int, edits: Iterable[Edit]) -> Settings:
         if edit.source is Source.FILE_USERS:
             file_users[node] = edit.value or []
             continue
-        if edit.source is Source.START_PASSWORD and not is_open(entries.get(DEFAULT_USER)):
-            continue
         changes = _changes(entries, edit)
+        if edit.source is Source.START_PASSWORD and not _adds_guard(entries, changes):
+            continue
         if edit.source is Source.EDITED_FILE:
-            is_shared = settings.shares_files or not entries.keys().isdisjoint(changes)
-            if not is_shared or saved.get(edit.key) == digest(edit.value) or _removes_password(entries, changes):
+            if saved.get(edit.key) == digest(edit.value) or _removes_password(entries, changes):
                 continue
             saved.pop(edit.key, None)
-        if _creates_user(entries, edit):
+        if _creates_user(entries, edit, is_whole=settings.is_whole):
             saved[CREATED + edit.key] = b"%d %d" % (node, edit.number)
         entries.update(changes)
-    applied = {**settings.applied, node: new[-1].number}
-    version, request = settings.version + 1, new[-1].request
-    if not is_allowed:
-        request = (b"", 0)
-    shares = settings.shares_files
-    return Settings(version, entries, applied, saved, shares, request, node, file_users, compared, dropped=dropped)
+    applied, request = {**settings.applied, node: new[-1].number}, new[-1].request if is_allowed else (b"", 0)
+    version, shares, is_whole = settings.version + 1, settings.shares_files, settings.is_whole
+    return Settings(version, entries, applied, saved, shares, request, node, file_users, compared, 0, dropped, is_whole)
 
 
 def _has_right(author: Author, entries: Entries, saved: dict[bytes, bytes]) -> bool:
@@ -179,31 +182,31 @@ def _has_right(author: Author, entries: Entries, saved: dict[bytes, bytes]) -> b
     return user_from(b"", rules).check(TABLE[author.command], author.command.encode().split(b"|")) is None
 
 
-def _creates_user(entries: Entries, edit: Edit) -> bool:
-    if not edit.key.startswith(USER) or (edit.rules is None and edit.value is None):
+def _creates_user(entries: Entries, edit: Edit, *, is_whole: bool) -> bool:
+    if edit.key == DEFAULT_USER or not edit.key.startswith(USER) or (edit.rules is None and edit.value is None):
         return False
-    return entries.get(edit.key, edit.value) is None
+    return entries.get(edit.key, None if is_whole else edit.value) is None
 
 
 def pruned(settings: Settings, nodes: Collection[int]) -> Settings:
-    """Without what it says of other nodes, and without the deleted users that no file of these would bring back."""
-    file_users = {node: keys for node, keys in settings.file_users.items() if keys and node in nodes}
-    in_files, entries = set[bytes]().union(*file_users.values()), settings.entries
-    if None in entries.values():
-        entries = {key: value for key, value in entries.items() if value is not None or key in in_files}
-    saved = dict(settings.saved)
-    for key in filterfalse(entries.__contains__, map(bytes.removeprefix, settings.saved, repeat(CREATED))):
+    """Returns the settings without the numbers of other nodes' edits and, if they are whole, without deleted users."""
+    entries, saved = settings.entries, dict(settings.saved)
+    if settings.is_whole and None in entries.values():
+        entries = {key: value for key, value in entries.items() if value is not None}
+    missing = [*filterfalse(entries.__contains__, map(bytes.removeprefix, saved, repeat(CREATED)))]
+    for key in missing:
         saved.pop(CREATED + key, None)
-        if key.startswith(USER) and key not in in_files and key != DEFAULT_USER:
-            saved.pop(key, None)
+    for key in [key for key in missing if key.startswith(USER)][:-SAVED_DELETED_MAX]:
+        saved.pop(key, None)
     applied = {node: number for node, number in settings.applied.items() if node in nodes}
     dropped = {node: number for node, number in settings.dropped.items() if node in nodes}
-    return changed(settings, entries=entries, applied=applied, saved=saved, file_users=file_users, dropped=dropped)
+    return changed(settings, entries=entries, applied=applied, saved=saved, dropped=dropped)
 
 
-def with_files(settings: Settings, stated: Entries) -> Settings:
-    """The next version, with the values of one node's files where there are no others."""
-    return changed(settings, version=settings.version + 1, entries=stated | settings.entries, shares_files=True)
+def with_files(settings: Settings, stated: Entries, *, is_whole: bool) -> Settings:
+    """Returns the settings with the values of one node's files where there are no others."""
+    logged = changed(settings, entries=stated | settings.entries, shares_files=True)
+    return changed(logged, is_whole=True, file_users={}) if is_whole else logged
 
 
 def _changes(entries: Entries, edit: Edit) -> Entries:
@@ -238,3 +241,9 @@ def is_open(rules: Value) -> bool:
 
 def _removes_password(entries: Entries, changes: Entries) -> bool:
     return DEFAULT_USER in entries and not is_open(entries[DEFAULT_USER]) and is_open(changes.get(DEFAULT_USER))
+
+
+def _adds_guard(entries: Entries, changes: Entries) -> bool:
+    if is_open(entries.get(DEFAULT_USER)) and DEFAULT_USER in changes:
+        return not is_open(changes[DEFAULT_USER])
+    return entries.keys().isdisjoint(changes.keys() - {REQUIREPASS})

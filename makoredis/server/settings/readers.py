@@ -1,12 +1,12 @@
 """What the log's readers get of the settings: users with their password hashes, and no password.
 
-`requirepass` is logged as text, because CONFIG GET returns it on every node. It is removed when an entry is read, not
-when it is written, so that this also covers the entries of earlier releases.
+The logins are logged as text, because CONFIG GET returns them on every node. They are removed when an entry is read,
+not when it is written, so that this also covers the entries of earlier releases.
 """
 
 from makoredis.base.record import changed, wire_encode
 from makoredis.data.effects import Effect, SetString
-from makoredis.server.settings.model import REQUIREPASS, Settings, decode_settings
+from makoredis.server.settings.model import LOGINS, Settings, decode_settings
 from makoredis.server.settings.replication import KEY
 from makoredis.txn.encoding import encode_payload
 from makoredis.txn.entries import decode_payload
@@ -25,5 +25,5 @@ def _public(effect: Effect) -> Effect:
     if not isinstance(effect, SetString) or effect.key != KEY:
         return effect
     settings = decode_settings(effect.value)
-    entries = {key: value for key, value in settings.entries.items() if key != REQUIREPASS}
-    return changed(effect, value=wire_encode(Settings(settings.version, entries)))
+    entries = {key: value for key, value in settings.entries.items() if key not in LOGINS}
+    return changed(effect, value=wire_encode(Settings(settings.version, entries, is_whole=settings.is_whole)))

@@ -16,6 +16,7 @@ from math import inf
 from makoredis.base.errors import BadValue, ClientError
 from makoredis.base.ids import NodeId
 from makoredis.base.record import changed, wire_encode
+from makoredis.cluster.identity.agreement import LOGGED_FILES
 from makoredis.cluster.log.log_owner import nothing
 from makoredis.cluster.net.messages import SettingsNews, SettingsRequest
 from makoredis.cluster.node import Node
@@ -113,8 +114,16 @@ class SharedSettings:
         has_logged = self._node.shards.definitions.local[METADATA].space.by_id[0].stored(KEY) is not None
         if has_logged and not is_alone:  # before an edit builds on it
             self._node.verifier.standing.doubt(METADATA, (0, KEY), nothing)
-        if self.local.pending or not is_alone:
+        self._node.identity.agreement.own = self.local.digests()
+        if is_alone:
+            self.local.report_overridden()
+        if self.local.pending or not is_alone or self._has_unlogged():
             self.ask()
+
+    def _has_unlogged(self) -> bool:
+        """Returns whether this node still follows its files, although the log may take their place."""
+        is_due = self._node.levels.active >= LOGGED_FILES and not self.local.committed.is_whole
+        return is_due and bool(self.local.of_files)
 
     def ask(self) -> int:
         """Has the leader asked. The settings here are as of now or later once `answered` has reached the result."""
@@ -186,11 +195,7 @@ class SharedSettings:
         self._has_two_versions()
         self.propagation.tick()
         is_answered = self._node.is_replicated and self.answered == self.asked
-        if self.answered == self.asked and not self._is_starting and not self.local.pending:
-            self.local.share_cold_values()
-            if self.local.pending:
-                self.ask()
-        if is_answered and self._node.shards.leaders.of(METADATA) != self._sent[1:]:
+        if is_answered and (self._node.shards.leaders.of(METADATA) != self._sent[1:] or self._has_unlogged()):
             self.ask()
 
     def end_turn(self) -> None:
@@ -213,7 +218,8 @@ class SharedSettings:
             return
         self._sent, self._sent_at = (self.asked, *leader), node.now()
         version, edits = local.committed.version, wire_encode(local.pending)
-        request = SettingsRequest(node.incarnation, self.asked, version, edits, node.settings.has_joined)
+        needs_files = node.settings.has_joined or self._has_unlogged()
+        request = SettingsRequest(node.incarnation, self.asked, version, edits, needs_files)
         node.shards.wake(METADATA)
         self._send(NodeId(leader[0]), request)
 
@@ -250,7 +256,8 @@ class SharedSettings:
             if message.incarnation == self._node.incarnation and message.number > self.answered:
                 if self._is_starting:
                     self._is_starting = False
-                    self.local.restore_password()
+                    self.local.restore_guards()
+                    self.local.report_overridden()
                 self.local.list_file_users()
                 self.answered = message.number
                 self.on_answer()
@@ -326,9 +333,7 @@ class SharedSettings:
         if local.adopt(self._logged()):
             self.propagation.send_settings()
         for peer, request in list(self._inbox.items()):
-            settings = edited(local.committed, peer, decode_edits(request.edits))
-            if request.has_joined and not settings.shares_files:
-                settings = with_files(settings, local.stated)
+            settings = self._next_version(peer, request)
             if group.is_leaseless() and self._proven.get(peer) != (request.incarnation, group.term):
                 settings = changed(settings, version=settings.version + 1)  # a deposed leader cannot commit it
             if settings is local.committed:
@@ -340,6 +345,17 @@ class SharedSettings:
                 self._proven[peer] = (request.incarnation, group.term)
                 self._write(participant, pruned(settings, {peer, *group.core.status().configuration.members()}))
                 return
+
+    def _next_version(self, peer: NodeId, request: SettingsRequest) -> Settings:
+        """Logs this node's files before any edit. The founding or `finalize` has checked that all members' agree."""
+        settings, edits, stated = self.local.committed, decode_edits(request.edits), self.local.of_files
+        if self._node.levels.active < LOGGED_FILES:
+            if request.has_joined and not settings.shares_files:
+                settings = with_files(settings, stated, is_whole=False)
+        elif not settings.is_whole and (request.has_joined or edits or stated):
+            settings = with_files(settings, stated, is_whole=True)
+        result = edited(settings, peer, edits)
+        return changed(result, version=result.version + 1) if result is settings is not self.local.committed else result
 
     def _write(self, participant: Participant, settings: Settings) -> None:
         access = participant.in_place.access

@@ -144,15 +144,14 @@ def test_migrate_waits_for_a_vector_graph_that_outlasts_its_timeout(new_server, 
     assert target.client().execute_command("VCARD", "set") == 250 and not client.exists("set")
 
 
-def test_a_restore_does_not_show_the_password_of_the_sentinel_port(new_server, tmp_path):
-    source, file = new_server().start(), tmp_path / "backup"
-    source.client().config_set("sentinel-pass", "hush")
-    ctl("-p", source.port, "backup", file)
-    for parameters in ({}, {"sentinel-pass": "own"}):
-        target = new_server(parameters=parameters).start()
-        outcome = str(ctl("-p", target.port, "restore", file))
-        assert "sentinel-pass" in outcome and "hush" not in outcome
-        assert target.client().config_get("sentinel-pass") == {"sentinel-pass": "hush"} | parameters
+def test_a_backup_does_not_have_the_password_of_the_sentinel_port(new_server, tmp_path):
+    for number, stated in enumerate(({}, {"sentinel-pass": "hush"})):
+        source, file = new_server(parameters=stated).start(), tmp_path / f"backup{number}"
+        source.client().config_set("sentinel-pass", "hush")
+        ctl("-p", source.port, "backup", file)
+        target = new_server().start()
+        ctl("-p", target.port, "restore", file)
+        assert b"hush" not in file.read_bytes() and target.client().config_get("sentinel-pass") == {"sentinel-pass": ""}
 
 
 def test_whoever_may_not_restore_may_not_load(new_server):

@@ -90,7 +90,7 @@ def test_a_node_that_dies_while_it_joins_is_replaced_by_its_next_attempt(
         assert wait_for(lambda: second.client().get("k"), "a read") == b"v"
 
 
-def test_a_join_needs_the_password_and_the_secret_and_a_refusal_changes_nothing(tmp_path: Path) -> None:
+def test_a_join_needs_the_secret_and_a_refusal_changes_nothing(tmp_path: Path) -> None:
     login = ("--requirepass", "word", "--masterauth", "secret")
     with Commands(tmp_path) as commands:
         first, new = commands.new().start(*login).ready(), commands.new()
@@ -112,8 +112,8 @@ def test_a_join_needs_the_password_and_the_secret_and_a_refusal_changes_nothing(
         assert first.members() == [1]
         assert not (first.data / "member.json").exists()
         assert "has other data" in new.run("--join", first.address, "--dir", str(first.data), *login).refusal()
-        new.start("--join", first.address, *login).ready()
-        assert first.members() == [1, 2]
+        new.start("--join", first.address, "--requirepass", "revoked", *login[2:]).ready()
+        assert first.members() == [1, 2] and new.client().get("key") is None
 
 
 def test_joining_opens_no_way_around_the_password(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,8 +6,8 @@ import socket
 import pytest
 import redis
 
+from makoredis.base.own_user import is_own_user
 from makoredis.command_line import main
-from makoredis.server.net.peer_guard import is_own_user
 from tests.certificates import Authority
 from tests.cluster.backups.test_restore import ctl
 from tests.cluster.processes import Cluster, wait_for

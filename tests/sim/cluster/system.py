@@ -25,11 +25,12 @@ from typing import Any, ClassVar
 import trio
 
 from makoredis.base import console
+from makoredis.base.own_user import is_own_user
 from makoredis.base.uptime import monotonic, uptime_seconds
 from makoredis.cluster.jobs import Slice
 from makoredis.cluster.net.keepalives import Keepalives
 from makoredis.server.memory.meter import mapped_bytes, resident_bytes
-from makoredis.server.net.peer_guard import exposure, is_own_user
+from makoredis.server.net.peer_guard import exposure
 from makoredis.storage.disk import DiskThread
 from makoredis.storage.engine import LevelDbEngine
 from makoredis.storage.space import DiskSpace

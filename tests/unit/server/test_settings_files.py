@@ -1,6 +1,6 @@
 """The precedence between a node's files and what was set at run time."""
 
-from makoredis.server.settings.model import DEFAULT_USER, Edit, Settings, Source, edited, is_open, with_files
+from makoredis.server.settings.model import DEFAULT_USER, Edit, Settings, Source, edited, is_open
 from makoredis.server.users.user import User, user_from
 
 OPEN = [b"on", b"nopass", b"~*", b"+@all"]
@@ -19,10 +19,9 @@ def accepts(settings: Settings, word: bytes) -> bool:
     return user_from(b"", settings.entries[DEFAULT_USER]).accepts(word)
 
 
-def test_an_edited_file_changes_only_what_the_cluster_has_a_value_for() -> None:
-    assert after(password(b"a", Source.EDITED_FILE)).entries == {}
+def test_an_edited_file_counts_like_a_command() -> None:
+    assert accepts(after(password(b"a", Source.EDITED_FILE)), b"a")
     assert accepts(after(password(b"a"), password(b"b", Source.EDITED_FILE)), b"b")
-    assert accepts(after(password(b"b", Source.EDITED_FILE), settings=with_files(Settings(), {})), b"b")
 
 
 def test_a_file_never_removes_the_password() -> None:

@@ -190,7 +190,7 @@ def test_without_leases_a_leader_confirms_nothing_without_its_quorum() -> None:
 def test_a_node_that_joins_gets_the_values_of_the_files_too() -> None:
     world = World()
     for each in world.up():
-        each.server.settings.local.stated[b"maxmemory-policy"] = [b"allkeys-lfu"]
+        each.server.settings.local.of_files[b"maxmemory-policy"] = [b"allkeys-lfu"]
     new = world.add_node(has_joined=True)
     assert world.ask(1, f"MAKO ADD {new.id} {new.settings.listen[0]}:{new.settings.listen[1]}") == "OK"
     assert world.ask(new.id, "CONFIG GET maxmemory-policy") == ["maxmemory-policy", "allkeys-lfu"]
