@@ -10,6 +10,7 @@ mypyc translates all hot modules at every build. The C compiler sees only what h
 import gc
 import hashlib
 import os
+import platform
 import re
 import shlex
 import shutil
@@ -20,6 +21,7 @@ import tempfile
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from importlib.metadata import version
+from importlib.util import find_spec
 from pathlib import Path
 
 from setuptools import Extension, setup
@@ -91,6 +93,11 @@ ACYCLIC_TRASHCAN = re.compile(r"(?<=\{\n)    CPy_TRASHCAN_BEGIN\(.*\n((?:.*\n)*?
 """mypyc also defers the deallocation of acyclic objects, which overwrites the memory where their GC header would be."""
 PROGRESS = "makoredis: "
 """Begins the lines that `make` shows of a build's output."""
+NO_PLYVEL = """\
+makoredis needs plyvel, which has no wheel for Python {python} on {machine}, and cannot be built here. Either
+  * install LevelDB's headers and a C++ compiler (Debian: apt-get install libleveldb-dev g++), or
+  * use Python 3.14 on x86_64 or aarch64, where every dependency has a wheel.
+If pip has a wheel of plyvel from elsewhere, set MAKOREDIS_HAS_PLYVEL=1."""
 
 
 def hot_groups() -> dict[str, list[str]]:
@@ -146,17 +153,26 @@ def corrected(code: str, sources: str) -> str:
     return code
 
 
-def can_compile() -> bool:
-    """Whether there is a C compiler, and this Python's headers."""
-    compiler = shlex.split(sysconfig.get_config_var("CC") or "cc")
+def can_compile(compiler: str, name: str, header: str) -> bool:
+    """Returns whether a compiler's command takes a file of this name that includes a header."""
     with tempfile.TemporaryDirectory() as folder:
-        source = Path(folder, "probe.c")
-        source.write_text("#include <Python.h>\n")
-        command = [*compiler, f"-I{sysconfig.get_path('include')}", "-fsyntax-only", str(source)]
+        source = Path(folder, name)
+        source.write_text(f"#include <{header}>\n")
+        command = [*shlex.split(compiler), f"-I{sysconfig.get_path('include')}", "-fsyntax-only", str(source)]
         try:
             return subprocess.run(command, stderr=subprocess.DEVNULL).returncode == 0
         except OSError:
             return False
+
+
+def check_plyvel() -> None:
+    """Raises SystemExit if pip will fail to build plyvel, which it would try only after minutes of compiling."""
+    has_wheel = sys.version_info < (3, 15) and platform.machine() in ("x86_64", "aarch64")  # as in pyproject.toml
+    if has_wheel or os.environ.get("MAKOREDIS_HAS_PLYVEL") or find_spec("plyvel"):
+        return
+    compiler = f"{os.environ.get('CXX') or sysconfig.get_config_var('CXX') or 'c++'} {os.environ.get('CPPFLAGS', '')}"
+    if not can_compile(compiler, "probe.cc", "leveldb/db.h"):
+        raise SystemExit(NO_PLYVEL.format(python=sysconfig.get_python_version(), machine=platform.machine()))
 
 
 def extensions() -> list[Extension]:
@@ -166,7 +182,7 @@ def extensions() -> list[Extension]:
     if os.environ.get("MAKOREDIS_PLAIN"):
         fall_back("MAKOREDIS_PLAIN is set")
         return []
-    if not can_compile():
+    if not can_compile(sysconfig.get_config_var("CC") or "cc", "probe.c", "Python.h"):
         fall_back("no C compiler or no Python.h")
         return []
     from mypyc.build import mypycify
@@ -296,4 +312,5 @@ def in_parallel(function: Callable[..., Path], items: Iterable[object]) -> list[
 
 
 if __name__ == "__main__":
+    check_plyvel()
     setup(ext_modules=extensions(), cmdclass={"build": Build, "build_ext": BuildExtensions})

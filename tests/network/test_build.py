@@ -51,6 +51,7 @@ def test_info_and_version_say_whether_compiled_modules_are_loaded(makoredis_serv
     is_compiled = "/resp/hot__mypyc" in Path(f"/proc/{makoredis_server.pid}/maps").read_text()
     expected = "compiled" if is_compiled else "uncompiled"
     assert build_of(makoredis_server) == expected
+    assert ("uncompiled" in makoredis_server.output().splitlines()[0]) != is_compiled
     assert output_of(*server_command(), "--version").endswith(f", {expected}\n")
 
 
@@ -90,6 +91,18 @@ def test_a_build_that_has_to_be_compiled_does_not_fall_back(sources: Path) -> No
     assert done.returncode == 1
     assert f"and {REQUIRE_COMPILED} is set" in done.stderr
     assert not (sources / "dist").exists()
+
+
+def test_an_installation_that_cannot_build_plyvel_fails_at_its_first_step(sources: Path) -> None:
+    """pip asks for the metadata first, in an environment without plyvel."""
+    code = (
+        "import platform, runpy, sys, setuptools; platform.machine = lambda: 'riscv64'; sys.modules['plyvel'] = None; "
+        "runpy.run_path('setup.py', run_name='__main__')"
+    )
+    done = run(sys.executable, "-c", code, "egg_info", cwd=sources, CXX="false")
+    assert done.returncode == 1 and "libleveldb-dev" in done.stderr and "Python 3.14" in done.stderr
+    for variables in ({"CXX": "true"}, {"CXX": "false", "MAKOREDIS_HAS_PLYVEL": "1"}):
+        output_of(sys.executable, "-c", code, "--name", cwd=sources, **variables)
 
 
 @pytest.mark.long

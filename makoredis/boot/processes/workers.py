@@ -61,7 +61,7 @@ from makoredis.server.config.config import Config
 from makoredis.server.net.listeners import Endpoint, open_listeners, open_shared
 from makoredis.server.server import Server
 from makoredis.storage.directory import WORKER_PREFIX, DataDirectory, has_data, old_places, worker_directories
-from makoredis.version import VERSION
+from makoredis.version import VERSION, build_warning
 
 PORT_STEP = 100
 """It leaves room for nodes on consecutive ports of one machine."""
@@ -409,6 +409,7 @@ class Workers:
         console.announce(
             f"makoredis {VERSION}: ready on {', '.join(addresses)}; data in {config.directory}; durability "
             f"{durability}; {self.count} worker{'s' * (self.count > 1)}, for cluster clients on port {own}"
+            f"{build_warning()}"
         )
         if address_file := os.environ.get(ADDRESS_FILE):
             host = {"*": "0.0.0.0", "::*": "::"}.get(bind_hosts(config)[0], bind_hosts(config)[0])
