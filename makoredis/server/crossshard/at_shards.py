@@ -1,4 +1,4 @@
-"""The mode *execute at the shards*: each leader gets its commands, runs them, and sends their replies.
+"""Divides a cross-shard request among the leaders, which run their own commands, and joins their replies again.
 
 It serves pipelines and MULTI blocks whose commands each stay in one shard, and the commands that divide by key. Every
 shard runs its commands in the same order of clients, so the transaction equals the requests one after the other. No
@@ -33,14 +33,15 @@ from makoredis.txn.messages import Part, WatchedKey
 from resp.replies import OK
 
 _WITHOUT_KEYS: Final = KEYLESS | MESSAGE | SELECT | BETWEEN | UNWATCH
-"""These go to the shard of the request's first key, so its messages keep their order."""
+"""Commands of these kinds have no key. They go to the shard of the request's first key, so that messages keep their
+order."""
 _KINDS: Final = _WITHOUT_KEYS | MULTI | EXEC | BLOCKING
 _NOWHERE: Final = 0
-"""In place of a command's shard: MULTI and EXEC."""
+"""Stands in `Member.places` for MULTI and EXEC, which go to no shard."""
 _DIVIDED: Final = -1
-"""Likewise: each shard gets the command with its own keys."""
+"""Stands in `Member.places` for a command such as MSET, of which each shard gets the part with its own keys."""
 _WORDS_PER_KEY: Final = {"MGET": 1, "MSET": 2, "DEL": 1, "UNLINK": 1, "EXISTS": 1, "TOUCH": 1}
-"""The commands that divide by key."""
+"""The commands that can be split by key, each with the number of arguments that belong to one key."""
 _USING_TIME: Final = frozenset((
     *("SETEX", "PSETEX", "GETEX", "EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT", "TTL", "PTTL", "RESTORE"),
     *("HSETEX", "HGETEX", "HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT", "HTTL", "HPTTL", "OBJECT|IDLETIME"),
@@ -94,7 +95,7 @@ def place(member: Member, table: SlotTable) -> None:
 
 
 def is_independent_request(request: Request) -> bool:
-    """Of one that executes at the shards: whether no shard has to agree before another commits."""
+    """Whether a request that executes at the shards needs no votes. That is so if it watches no key."""
     return len(request.watches) == 0
 
 
@@ -131,7 +132,7 @@ def _postponed_among(members: list[Member]) -> list[Member]:
 
 
 class _Share:
-    """One shard's commands, and then their replies."""
+    """The commands of a group that go to one shard, and later that shard's replies."""
 
     def __init__(self, database: int, protocol: int, caller: Caller) -> None:
         self.request = Request(0, database, protocol, caller)
@@ -140,13 +141,14 @@ class _Share:
         self.routes: list[Route] = []
         self.commands: list[list[bytes]] = []
         self.positions: list[int] = []
-        """See `RunPart`."""
+        """Each command's position in the whole group, by which keyspace notifications are ordered (`RunPart`)."""
         self.clients: dict[int, tuple[str, bytes]] = {}
-        """See `RunPart`."""
+        """For each command that may be slow, its client's address and name, for the slow log (`RunPart`)."""
         self.reply_limits: dict[int, int] = {}
-        """See `RunPart`."""
+        """By the position at which a request begins, the limit on the bytes of its replies (`RunPart`)."""
         self.least = 0
-        """How many belong to the group's first step, which has to be answered however long that is."""
+        """How many of these commands belong to the group's first step, which is answered however long its replies
+        are."""
         self.replies: list[bytes] = []
         self.nanos: list[int] = []
         self.taken = 0
@@ -171,14 +173,14 @@ class Division:
         self._is_notifying = is_notifying and not group.is_read_only
         self._position = 0
         self._results: Mapping[int, bytes] | None = None
-        """Those that the shares have."""
+        """The shards' results that `take_votes` has decoded last, so that it does not decode them twice."""
         first = group.members[0].request
         self._divided = group.divided()
         caller = ADMITTED if group.is_shared else first.caller
         self._shares = {shard: _Share(first.database, first.protocol, caller) for shard in self._divided}
         self._awaited: set[Name] = set()
         self.changed: set[WatchedKey] = set()
-        """The votes have named these watches as failed."""
+        """The watched keys that the shards' votes have reported as changed."""
         self.postponed = [] if is_independent_request(first) else _postponed_among(group.members)
         """These members have to leave the group before it commits."""
         left_out = set(self.postponed)
@@ -218,11 +220,12 @@ class Division:
             share.positions.append(self._position)
 
     def _is_split_by_key(self, route: Route) -> bool:
-        """Whether each key of a divided command gets a command of its own, and so a position."""
+        """Whether a command such as MSET is split into one command per key, so that its notifications can be put in
+        order."""
         return self._is_notifying and route.name != "MGET"
 
     def _pieces(self, route: Route, argv: list[bytes], database: int) -> list[tuple[int, list[bytes]]]:
-        """The commands into which one is divided, each with its shard."""
+        """Splits a command such as MSET by shard. Returns the resulting commands, each with its shard."""
         step, owners, words = _WORDS_PER_KEY[route.name], self.group.owners, dict[int, list[bytes]]()
         if self._is_split_by_key(route):
             return [(owners[database, argv[at]], [argv[0], *argv[at : at + step]]) for at in range(1, len(argv), step)]
@@ -232,7 +235,7 @@ class Division:
         return list(words.items())
 
     def parts(self, scripting: Scripting, now_ms: int, *, is_independent: bool) -> dict[int, Part]:
-        """What each shard is sent."""
+        """Returns, by shard, the part of the transaction that its leader is sent."""
         group, parts = self.group, dict[int, Part]()
         after_ts, watches = group.after_ts(), group.watches()
         for shard, share in self._shares.items():
@@ -253,7 +256,7 @@ class Division:
         return parts
 
     def take_votes(self, results: Mapping[int, bytes]) -> bool:
-        """Takes in what the shards have answered. False: one of them takes no writes, or has met a defect."""
+        """Decodes the shards' replies. Returns False if a shard refuses writes, or has met a defect."""
         if results is self._results:
             return True
         self._awaited = set()
@@ -317,14 +320,14 @@ class Division:
 
     @staticmethod
     def _take(share: _Share, nanos: list[int]) -> bytes:
-        """A shard's next reply; empty if it has stopped before."""
+        """Returns a shard's next reply, or empty bytes if the shard stopped before that command."""
         at = share.taken
         share.taken += 1
         nanos.append(share.nanos[at] if at < len(share.replies) else 0)
         return share.replies[at] if at < len(share.replies) else b""
 
     def _join(self, request: Request, at: int, nanos: list[int]) -> bytes:
-        """The reply of a command that was divided by key."""
+        """Joins the shards' replies to a command that was split by key into one reply."""
         route, argv, database = request.routes[at], request.commands[at], request.context_at(at)[0]
         owners = [self.group.owners[database, key] for key in argv[1 :: _WORDS_PER_KEY[route.name]]]
         times: list[int] = []

@@ -1,11 +1,12 @@
-"""The loop that executes commands: on a leader's keyspace, in a workspace, or on the snapshot.
+"""The one loop that executes commands: on a leader's keys, on fetched copies (a *workspace*), or on the snapshot.
 
-Invariants:
+It runs a request step by step; a *step* is one command or one MULTI block. Invariants:
+
 * A step that cannot finish is rolled back alone, and its request stops there. Other requests are not affected.
-* A step that raises is rolled back alone, and is answered with an error. So is one whose reply would be too long.
+* A step that raises is rolled back alone, and is answered with an error.
 * Clients that wait for a key are served right behind the step that changes it, in the same transaction.
-* Nothing is counted or sent here: a request counts on its client's node, when its result is final. Only a slow command
-  is also recorded where it has run.
+* Nothing is counted or sent here, because the transaction may still be rolled back. A request is counted on its
+  client's node, when its result is final. Only a slow command is also recorded where it has run.
 """
 
 import traceback
@@ -60,7 +61,7 @@ _OK: Final = OK.encoded
 _QUEUED: Final = QUEUED.encoded
 _NOBODY: Final = AwaitedKeys()
 _NEEDS_MORE: Final = SCRIPT | SELECT | BETWEEN | WATCH | UNWATCH | GUARD | OPEN | OTHER
-"""The kinds for which it is not enough to call the handler on the keyspace."""
+"""Commands of these kinds need more than a call of their handler (`_call_rare`)."""
 
 
 def _nanoseconds() -> int:
@@ -69,11 +70,12 @@ def _nanoseconds() -> int:
 
 
 class Undeclared(Exception):
-    """A run in a workspace has touched something that was not fetched, and counts for nothing."""
+    """A request on fetched copies has touched a key that was not fetched, so its run is discarded."""
 
 
 class Execution:
-    """One transaction. At a leader the caller has checked that the requests' keys are the shard's and not locked."""
+    """Executes the requests of one transaction. At a leader, the caller has checked that their keys are in the shard
+    and unlocked."""
 
     def __init__(
         self, handlers: Handlers, access: Access, participant: Participant | None, *, is_write: bool, is_shared: bool
@@ -93,52 +95,55 @@ class Execution:
         self.follows_others = False
         """Whether earlier requests have changed the fetched values that this one runs on."""
         self.refusal: str | None = None
-        """The error for writes, as a leader with a full disk or too few replicas says. Not for a batch."""
+        """The error that writes get, for example because the leader's disk is full; None if writes are allowed, and in
+        a batch."""
         self.awaited = _NOBODY if participant is None else participant.awaited
         self.waiters: Waiters | None = None
-        """The clients to serve; None if this transaction cannot answer others."""
+        """The blocked clients that this transaction may serve; None if it cannot answer other clients."""
         self.awaited_shards: frozenset[int] | None = NO_SHARDS
-        """See `Bounds`."""
+        """The other shards that all clients of this transaction wait for anyway; None if it has a single client
+        (`Bounds`)."""
         self.unnamed: list[Name] | None = None
-        """Keys that were touched beside those that the requests name."""
+        """The keys that the transaction has touched although no request names them."""
         self.served: list[Waiter] | None = None
-        """Their requests have the results."""
+        """The blocked clients that this transaction has served. Their requests hold the results."""
         self.tries: list[Try] | None = None
         """These gates open when the clients that this transaction has woken have tried their commands."""
         self.watching: Watching | None = None
         self._reply_bytes = 0
         self._total_bytes_max: int = limits.REPLY_BYTES_MAX
         self._bytes_max = LOGGED_BYTES_MAX if is_write else self._total_bytes_max
-        """Of one request's replies."""
+        """A request stops between two steps when its replies exceed this many bytes."""
         self._is_rare = False
         """Whether every command of the present request needs `Handlers.run`."""
         self._bounds: Bounds | None = None
         self._noted_count = 0
-        """How many effects the waiters were told of."""
+        """How many of the transaction's effects have been checked for keys on which clients are blocked."""
         self._block: WouldBlock | None = None
         self._clock = _nanoseconds()
         self._deadline = self._clock + int(limits.SECONDS_MAX * 1e9)
 
     def limit(self, seconds: float, reply_bytes: int = -1) -> None:
-        """Has requests stop between two steps after another time, or length of their replies."""
+        """Sets the time, and optionally the bytes of replies, after which a request stops between two steps."""
         self._deadline = self._clock + int(seconds * 1e9)
         self._bytes_max = self._bytes_max if reply_bytes < 0 else reply_bytes
 
     def is_full(self) -> bool:
-        """Whether further requests belong in another transaction."""
+        """Whether this transaction has used up its time or its bytes of replies, so that further requests need a new
+        one."""
         return self._reply_bytes > self._total_bytes_max or self._clock > self._deadline
 
     def locked(self) -> list[Name]:
-        """The unnamed key whose lock has made a step decline, if any."""
+        """Returns the undeclared key whose lock has stopped a step, if there is one."""
         return [] if self._bounds is None else self._bounds.locked
 
     def leader(self) -> Participant:
-        """`participant`, where it is known to have one."""
+        """Returns `participant`, for callers that know that the transaction runs at a leader."""
         assert self.participant is not None
         return self.participant
 
     def run(self, request: Request) -> None:
-        """Runs a request as far as it goes, and leaves the result in it."""
+        """Runs a request's steps until one cannot run or a limit is reached, and stores the replies in the request."""
         nanos, refusal, began = self._begin(request), self.refusal, self._clock
         replies, others = b"", None
         at = size = 0
@@ -229,7 +234,8 @@ class Execution:
         return encode(error, access.protocol)
 
     def _begin(self, request: Request) -> list[int]:
-        """Returns the list for the times of the request's commands."""
+        """Prepares the transaction for a request. Returns the list that collects the duration of each of its
+        commands."""
         access, nanos = self.access, list[int]()
         access.select(request.database)
         access.protocol = request.protocol
@@ -245,7 +251,8 @@ class Execution:
         return nanos
 
     def _stop(self, request: Request, at: int, nanos: list[int]) -> None:
-        """A step has not run. A command that would block waits only at the front of a request."""
+        """Records why a request stops at a step that has not run. A blocking command waits only if it is the request's
+        first."""
         if self.watching is not None:
             self.watching.restore(request, at)
         block, self._block = self._block, None
@@ -259,7 +266,7 @@ class Execution:
             request.block_on(Blocked(list(block.keys), block.timeout_ms, on_timeout, block.argv, block.again_ms))
 
     def _step(self, request: Request, at: int, nanos: list[int], *, may_wait: bool) -> bytes | None:
-        """The replies of the step that begins at a command; None if it blocks or cannot run here.
+        """Runs the step that begins at position `at`, and returns its replies; None if it blocks or cannot run here.
 
         Args:
             may_wait: whether a command that blocks keeps its effects: XREADGROUP creates the consumer.
@@ -303,7 +310,8 @@ class Execution:
         return self._fail_step(request, at, nanos, error, error_count)
 
     def _stream(self, request: Request, long: LongRange, nanos: list[int]) -> bytes:
-        """Returns a placeholder. The request stops behind it, so a client has few ranges at a time."""
+        """Returns a placeholder for a long range, which is sent later in pieces. The request stops behind it, so a
+        client has few such ranges."""
         entry = self.handlers.views.add(long)
         request.own_notes().long_ranges.append(entry)
         reply = entry[1]
@@ -315,7 +323,7 @@ class Execution:
     def _fail_step(
         self, request: Request, at: int, nanos: list[int], error: ClientError | None, error_count: int
     ) -> bytes | None:
-        """A step was rolled back. Returns its replies if it has an error."""
+        """Cleans up after a step that was rolled back. Returns its error replies, or None if it has no error."""
         notes = request.notes
         if notes is not None:
             del notes.errors[error_count:]
@@ -331,7 +339,7 @@ class Execution:
         self.access.select(number)
 
     def _call(self, request: Request, at: int, nanos: list[int]) -> bytes | None:
-        """Calls a handler and encodes its reply. None: it would block. Raises: ReplyTooLong."""
+        """Calls a command's handler, and returns the encoded reply; None if the command would block."""
         route, argv = request.routes[at], request.commands[at]
         access = self.access
         access.counts_lookups, access.hits, access.misses = route.counts_lookups, 0, 0
@@ -411,7 +419,8 @@ class Execution:
         raise refusal
 
     def _call_before(self, request: Request, at: int) -> None:
-        """Has the block's commands on the connection and the server run up to a position, unless it may be refused."""
+        """Runs a block's commands on the connection or the server up to position `at`, unless the block may still be
+        refused."""
         before = request.before
         if before is not None and self.refusal is None:
             scripting = self.handlers.scripting
@@ -432,7 +441,8 @@ class Execution:
     # -- steps of several commands, and steps that may leave their keys
 
     def _multi(self, request: Request, at: int, nanos: list[int]) -> bytes | None:
-        """Raises: ClientError if a write or a guard refuses the block, which `_step` then rolls back whole."""
+        """Runs a MULTI block and returns its replies. Raises ClientError if a write or a guard refuses it; `_step` then
+        rolls it back."""
         end = request.step_end(at) - 1
         count = end - at - 1
         if self._is_rare:
@@ -476,7 +486,7 @@ class Execution:
             scripting.block, scripting.block_commands = [], []
 
     def _bounded(self, request: Request, first: int, end: int, nanos: list[int]) -> list[bytes] | None:
-        """Runs commands that may touch keys which they do not name. None: they went beyond this shard's free keys."""
+        """Runs commands that may touch undeclared keys. Returns None if one such key is locked or in another shard."""
         access, bounds = self.access, self._bounds
         if bounds is None:
             bounds = self._bounds = Bounds(self.handlers.scripting, self.leader(), access, is_shared=self.is_shared)
@@ -562,5 +572,5 @@ class Execution:
 
 
 def exec_replies(elements: list[bytes]) -> bytes:
-    """The replies of MULTI, of the queued commands, and of EXEC."""
+    """Returns the encoded replies of a whole block: OK for MULTI, QUEUED for each command, and the array for EXEC."""
     return b"%b%b*%d\r\n%b" % (_OK, _QUEUED * len(elements), len(elements), b"".join(elements))

@@ -1,11 +1,11 @@
-"""Sends a request on the path that `paths` chooses, and finishes it when it has its result.
+"""Sends each request to the place where it runs, and answers its client when the result is final.
 
-A request runs at one leader, on this node or another; over several shards, through the scheduler; at the metadata
-group's leader; or on this node's snapshot. The choice depends on its commands and its session, never on how the
-commands arrived. A request of which nothing has run is routed again: under a new id, since a leader may have logged
-that its keys are elsewhere.
+`paths` chooses the place: one shard's leader, on this node or another; several leaders, through the scheduler; the
+metadata group's leader; or this node's snapshot. The choice depends on the commands and the session, never on how the
+commands arrived.
 
-Every request ends in `Router.finish`.
+If nothing of a request has run, for example because its keys have moved, it is routed again. It then gets a new id,
+because a leader may have logged the refusal under the old one. Every request ends in `Router.finish`.
 """
 
 from collections.abc import Callable, Mapping
@@ -51,13 +51,13 @@ from resp.encode import encode
 from resp.replies import OK, Error
 
 REDIRECTIONS_MAX: Final = 3
-"""So often in a row a request is sent on at once; then it waits for the next tick."""
+"""A request whose keys have moved is routed again at once this many times in a row. Then it waits for the next tick."""
 
 _ON_CONNECTION: Final = SELECT | WATCH | UNWATCH
 
 
 class Router:
-    """Where the requests of this node's clients go."""
+    """Routes the requests of this node's clients, and turns their results into replies."""
 
     def __init__(
         self,
@@ -91,14 +91,14 @@ class Router:
         self.homes = Homes(node, scheduler.home_last)
         self.facts = Facts(node, conditions, snapshot, self.homes)
         self.hold: Callable[[Session], bool] | None = None
-        """While values may be on disk: whether a READONLY session has to wait for some, until `resume`."""
+        """With cold values, returns whether a READONLY session has to wait for a disk read. `resume` ends that wait."""
         self._now = 0.0
-        """While results are handed out: the time, which is read once for all of them."""
+        """The clock reading that all replies of one pass share, or 0 between passes."""
 
     # -- routing
 
     def start(self, session: Session, least: int = BATCH) -> None:
-        """Starts the request that a session has been given. Its reply follows when it is final. `paths` has `least`."""
+        """Starts a session's request. `least` is the cheapest path that it may take (`paths`)."""
         request = session.request
         request.limit_replies(session.reply_limit(self.conditions.reply_limit.step_bytes_max))
         self._begin(session, least)
@@ -106,7 +106,7 @@ class Router:
             self.homes.note(request.names())
 
     def start_command(self, session: Session, route: Route, argv: list[bytes]) -> None:
-        """Starts one command as a request. MONITOR has been shown it."""
+        """Starts a request that consists of one command, which MONITOR has already been shown."""
         session.request.take_shown(route, argv)
         self.start(session)
 
@@ -126,14 +126,14 @@ class Router:
             self._route(session, least)
 
     def resume(self, session: Session, sequence: int) -> None:
-        """Routes a request that was held, if its client still waits for it."""
+        """Routes a request that has waited for values from the disk, if its client still waits for it."""
         if session.request.state is State.SCHEDULED and session.request.sequence == sequence:
             session.request.take_back()
             is_current = session.request.authority == self.authority.valid
             (self._route if is_current else self._begin)(session, session.request.least)
 
     def _withhold(self, session: Session, again: Callable[[], None]) -> None:
-        """Holds or refuses a request of which nothing has run, and which has not passed its check (`rechecks`).
+        """Holds or refuses a request that has not run, because its rights are unchecked or were withdrawn (`rechecks`).
 
         Only the cutter's commands return to the input. The dispatcher has used up CLIENT REPLY SKIP and CLIENT CACHING
         for the others, and has shown them to MONITOR.
@@ -154,7 +154,8 @@ class Router:
                 session.wait.job.on_pause()
 
     def _repeat_operation(self, session: Session, again: Callable[[], None]) -> None:
-        """Starts over with operations that a shard has refused for their authority version."""
+        """Repeats an internal operation that a shard has refused because it was checked against outdated users or
+        definitions."""
         self.requests.begin(session)
         if self.requests.rechecks.renew(session):
             again()
@@ -162,7 +163,7 @@ class Router:
             self._withhold(session, partial(self._repeat_operation, session, again))
 
     def _route(self, session: Session, least: int) -> None:
-        """Cuts a request until one path takes all of it, and sends it there."""
+        """Shortens a request until one path can run all of it, and sends it on that path."""
         request = session.request
         path, shard, count = choose(session, least, self.facts)
         while count < len(request.routes):
@@ -203,7 +204,7 @@ class Router:
         *,
         is_read_only: bool,
     ) -> None:
-        """Has several shards run operations, all or none. For `then` and `again` see `Errand`."""
+        """Runs internal operations on several shards as one transaction. `Errand` describes `then` and `again`."""
         self.requests.begin(session)
         if session.awaits_fence(parts):
             self.retry_later(session, again)
@@ -216,7 +217,8 @@ class Router:
     # -- the one completion
 
     def finish(self, session: Session, ts: int) -> None:
-        """A request has its result, which is as of a timestamp."""
+        """Completes a request whose result is final as of timestamp `ts`. Sends its replies, or routes it again if
+        nothing ran."""
         request = session.request
         request.finish(ts)
         is_void = not request.count and request.blocked_on is None and len(request.routes) > 0
@@ -283,7 +285,7 @@ class Router:
         return b"".join(wanted)
 
     def note_ts(self, session: Session, ts: int) -> None:
-        """What a session is answered is as of this timestamp."""
+        """Records that a session has seen the data as of `ts`, so that its later reads are never older."""
         request = session.request
         session.see(ts)
         if session.tracking is not None:
@@ -292,7 +294,8 @@ class Router:
             self.tracking.answered(session, ts)
 
     def _follow(self, session: Session) -> None:
-        """Does on the connection what the answered commands say, and shows them to MONITOR."""
+        """Applies the answered SELECT, WATCH, UNWATCH and EXEC commands to the session, and shows all commands to
+        MONITOR."""
         request = session.request
         monitors, notes = self.conditions.monitors, request.notes
         is_shown = not monitors.sessions or request.is_shown
@@ -316,7 +319,7 @@ class Router:
             self.tracking.script_ended(session)
 
     def _start_again(self, session: Session) -> None:
-        """Nothing of a request has run."""
+        """Routes a request of which nothing has run once more, on the path that its last try has shown it to need."""
         request = session.request
         if session.closing_reason is not None:
             self.clients.end(session, session.closing_reason)
@@ -329,7 +332,7 @@ class Router:
         self._begin(session, least)
 
     def _watch_again(self, session: Session) -> None:
-        """The keys of a WATCH have moved apart, so it has to ask shard by shard (`transactions`)."""
+        """Restarts a WATCH whose keys are now in different shards, so that it asks each shard (`transactions`)."""
         session.request.set_replies(b"", 0)
         if not session.request.hand_over():
             session.hand_back(0)
@@ -392,7 +395,7 @@ class Router:
         self._now = 0.0
 
     def _take_batch(self, batch: Batch) -> None:
-        """The leader on this node has final results. Only a parked request has its own in a copy."""
+        """Finishes the requests of a batch that this node's own leader has made final."""
         for request in batch.requests:
             if request.batch is not batch:
                 continue
@@ -405,7 +408,7 @@ class Router:
                 self.finish(session, batch.ts)
 
     def batch_answered(self, sender: NodeId, message: BatchAnswered) -> None:
-        """A leader on another node has final results."""
+        """Finishes the requests whose final results a leader on another node has sent."""
         incarnation, ts, results = message.incarnation, message.ts, message.results
         sequences, attempts = message.sequences, message.attempts
         self._now = self.node.now()
@@ -417,7 +420,7 @@ class Router:
         self._now = 0.0
 
     def batch_recorded(self, sender: NodeId, vote: BatchRecorded) -> None:
-        """Ends the requests that a fast quorum has accepted."""
+        """Counts a node's vote on the fast path, and finishes the requests that now have enough votes."""
         for at, id in enumerate(vote.sessions):
             session = self.requests.find(vote.incarnation, id, vote.sequences[at], 1)
             outcome = None if session is None else self.requests.fast_path.count(session, sender, vote, at)
@@ -448,7 +451,7 @@ class Router:
                 self.requests.turned_away(session)
 
     def _take(self, result: Reply | Finished) -> None:
-        """A request that was a transaction of its own, or an operation, is over."""
+        """Takes the result of an internal operation, or of a request that ran outside a batch."""
         ticket = result.ticket
         assert isinstance(ticket, Ticket)
         session = self.requests.find(ticket.incarnation, ticket.session, ticket.sequence, ticket.attempt)
@@ -479,7 +482,7 @@ class Router:
             self._settle(member.session, member.verdict, {})
 
     def _settle(self, session: Session, verdict: Verdict, results: Mapping[int, bytes]) -> None:
-        """A transaction over several shards has not committed, as far as is known."""
+        """Retries or fails a request whose cross-shard transaction is not known to have committed."""
         if verdict is Verdict.MOVED:
             self._send_on(session, results)
             return
@@ -493,7 +496,8 @@ class Router:
         self.requests.fail(session, UNKNOWN_OUTCOME if verdict is Verdict.UNKNOWN else not_done)
 
     def _renew(self, session: Session) -> None:
-        """Repeats a transaction that was below a shard's floor: at once if this node has a newer version by now."""
+        """Repeats a transaction that a shard has refused for outdated users or definitions, once this node has newer
+        ones."""
         errand = session.request.take_back()
         again: Callable[[], None] = partial(self._start_again, session)
         if errand is not None:
@@ -504,7 +508,7 @@ class Router:
             self.retry_later(session, again)
 
     def _send_on(self, session: Session, results: Mapping[int, bytes]) -> None:
-        """Some keys are in another shard, and nothing was done."""
+        """Updates the slot table from the shards' redirections, and routes the request again. Nothing of it has run."""
         errand = session.request.take_back()
         session.request.note_redirection()
         for shard, moved in results.items():
@@ -518,11 +522,12 @@ class Router:
     # -- held requests
 
     def retry_later(self, session: Session, again: Callable[[], None]) -> None:
-        """Has a request start over at the next tick, unless its client has left by then."""
+        """Suspends a request until the next tick, which calls `again` unless the client has left."""
         self.clients.waits.suspend(session, Wait.RETRY, again)
 
     def await_pause(self, session: Session, again: Callable[[], None]) -> None:
-        """Has a request of which nothing has run start over when no pause is on, unless its client has left by then."""
+        """Suspends a request that has not run until CLIENT PAUSE ends. Then `again` is called, unless the client has
+        left."""
         is_paused = self.conditions.is_paused() and session.closing_reason is None
         self.clients.waits.suspend(session, Wait.PAUSE if is_paused else Wait.RETRY, again)
         if session.request.before is None:  # else its block may have subscribed, and EXEC's reply goes first
@@ -530,13 +535,14 @@ class Router:
         self.clients.resume(session)  # the reactor closes it if its input has ended
 
     def time_out_held(self, session: Session) -> None:
-        """Answers a request that waits in RETRY with an error."""
+        """Answers a suspended request with a timeout error."""
         self.clients.waits.unsuspend(session)
         session.request.begin()  # no leader has it
         self.requests.time_out(session, session.request.count > 0)
 
     def _retry(self, session: Session) -> None:
-        """Starts a held request over. One that has taken effect in part is completed even for a client that is gone."""
+        """Restarts a suspended request. If a part of it has taken effect, it is completed even for a client that is
+        gone."""
         has_effect = session.request.count > 0
         if not has_effect and session.closing_reason is not None:
             self.clients.end(session, session.closing_reason)
@@ -554,7 +560,7 @@ class Router:
         return (job is not None and job.has_waited()) or self.node.now() - session.wait.since > PATIENCE_SECONDS
 
     def is_waiting(self) -> bool:
-        """Whether a client waits for something that needs ticks."""
+        """Whether any request waits for a retry or a timeout, so that the timer has to keep ticking."""
         is_held = self.clients.waits.count(Wait.RETRY) > 0 or len(self.scheduler.behind_indexes) > 0
         return is_held or self.requests.is_asking() or self.scheduler.home_last.has_guests()
 
