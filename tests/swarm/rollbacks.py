@@ -146,7 +146,7 @@ class Run:
 
     def __init__(self, seed, section):
         self.rng, self.disk = Random(seed), Disk()
-        self.space = Keyspace(4, DataConfig(compresses=True))
+        self.space = Keyspace(4, DataConfig())
         self.space.scripting, self.space.slot_table = ScriptEngine(), SlotTable.divided(1)
         self.access = Access(self.space, self.rng, 0, NOW_MS)
         rows = dict.fromkeys([section, "tags"], True)

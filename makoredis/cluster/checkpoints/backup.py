@@ -61,7 +61,7 @@ class BackupHead(Wire):
     libraries: dict[bytes, bytes] = field(default_factory=dict)
     catalog: dict[bytes, bytes] = field(default_factory=dict)
     settings: dict[bytes, list[bytes] | None] = field(default_factory=dict)
-    """The users and parameters that were set at run time (`server.settings.model.Entries`)."""
+    """The users and parameters that the node's own files do not state (`server.settings.model.Entries`)."""
     level: int = 1
     """The feature level whose forms the rows and entries may have."""
     file_settings: dict[bytes, list[bytes] | None] = field(default_factory=dict)
