@@ -3,7 +3,7 @@
 from typing import Any
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import SYNTAX_ERROR, int64
+from makoredis.commands.arguments import each_option, int64
 from makoredis.commands.bits import BAD_OFFSET
 from makoredis.commands.registry import command
 from makoredis.data import events
@@ -18,7 +18,7 @@ BAD_OVERFLOW = ClientError("ERR Invalid OVERFLOW type specified")
 ONLY_GET = ClientError("ERR BITFIELD_RO only supports the GET subcommand")
 
 _UINT64_MASK = 2**64 - 1
-_WORDS = {b"GET": 2, b"SET": 3, b"INCRBY": 3}
+_WORDS = {b"GET": 2, b"SET": 3, b"INCRBY": 3, b"OVERFLOW": 1}
 """How many arguments each operation takes, its name not counted, at least as Redis counts them."""
 
 
@@ -101,23 +101,16 @@ def bitfield_ro(access: Access, key: bytes, *words: bytes) -> list[Any]:
 def _parse(access: Access, words: tuple[bytes, ...]) -> list[_Operation]:
     operations: list[_Operation] = []
     overflow = b"WRAP"
-    at = 0
-    while at < len(words):
-        name = words[at].upper()
-        following = len(words) - at - 1
-        if name == b"OVERFLOW" and following >= 1:
-            overflow = words[at + 1].upper()
+    for name, values in each_option(words, _WORDS):
+        if name == b"OVERFLOW":
+            overflow = values[0].upper()
             if overflow not in (b"WRAP", b"SAT", b"FAIL"):
                 raise BAD_OVERFLOW
-            at += 2
             continue
-        if name not in _WORDS or following < _WORDS[name]:
-            raise SYNTAX_ERROR
-        is_signed, width = _field_type(words[at + 1])
-        field = _Field(is_signed, width, _field_offset(access, words[at + 2], width))
-        operand = int64(words[at + 3]) if name != b"GET" else 0
+        is_signed, width = _field_type(values[0])
+        field = _Field(is_signed, width, _field_offset(access, values[1], width))
+        operand = int64(values[2]) if name != b"GET" else 0
         operations.append(_Operation(name, field, operand, overflow))
-        at += 1 + _WORDS[name]
     return operations
 
 

@@ -3,7 +3,7 @@
 from typing import Final
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, int64
+from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, each_option, int64
 from makoredis.commands.registry import command
 from makoredis.commands.time_series.ties import cut_ties
 from makoredis.commands.vectors.dumps import dump_vector_set
@@ -27,6 +27,7 @@ BAD_FORMAT = ClientError("ERR Bad data format")
 _MODULE_TAG: Final = 0x6D
 _LOADED_TAGS: Final = frozenset(b"s1234m")
 """The tags of `blocks.is_loadable`, whose decoders check what they read."""
+_OPTIONS: Final = {b"REPLACE": 0, b"ABSTTL": 0, b"IDLETIME": 1, b"FREQ": 1}
 
 
 class _Options:
@@ -145,28 +146,21 @@ def _load_key(access: Access, effect: PutValue, old: Content | None) -> bool:
 def _options(words: tuple[bytes, ...]) -> _Options:
     """Raises: ClientError when one is malformed."""
     idle_seconds, frequency = 0, None
-    replaces = is_absolute = has_idle_time = has_frequency = False
-    at = 0
-    while at < len(words):
-        option = words[at].upper()
-        has_value = at + 1 < len(words)
+    replaces = is_absolute = has_idle_time = False
+    for option, values in each_option(words, _OPTIONS):
         if option == b"REPLACE":
             replaces = True
         elif option == b"ABSTTL":
             is_absolute = True
-        elif option == b"IDLETIME" and has_value and not has_frequency:
-            at += 1
+        elif option == b"IDLETIME" and frequency is None:
             has_idle_time = True
-            idle_seconds = int64(words[at])
+            idle_seconds = int64(values[0])
             if idle_seconds < 0:
                 raise ClientError("ERR Invalid IDLETIME value, must be >= 0")
-        elif option == b"FREQ" and has_value and not has_idle_time:
-            at += 1
-            has_frequency = True
-            frequency = int64(words[at])
+        elif option == b"FREQ" and not has_idle_time:
+            frequency = int64(values[0])
             if not 0 <= frequency <= USE_COUNT_MAX:
                 raise ClientError("ERR Invalid FREQ value, must be >= 0 and <= 255")
         else:
             raise SYNTAX_ERROR
-        at += 1
     return _Options(replaces, is_absolute, idle_seconds * 1000, frequency)

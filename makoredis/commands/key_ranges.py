@@ -5,12 +5,12 @@ from itertools import chain
 from typing import Any
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import SYNTAX_ERROR, int64
+from makoredis.commands.arguments import each_option, int64
 from makoredis.commands.registry import command
 from makoredis.data.access import Access
 from makoredis.data.key_order import KeyRange
 
-_FLAGS = (b"REV", b"WITHVALUES", b"LITERAL")
+_OPTIONS = {b"REV": 0, b"WITHVALUES": 0, b"LITERAL": 0, b"LIMIT": 1}
 _NEGATIVE_LIMIT = ClientError("ERR LIMIT can't be negative")
 
 
@@ -20,16 +20,13 @@ def parse_range(arguments: Sequence[bytes]) -> KeyRange:
     The open ends are `-` and `+`. With LITERAL they are the empty string, so that any key can be a bound.
     """
     start, end, *options = arguments
-    limit, flags, words = None, set(), iter(options)
-    for word in map(bytes.upper, words):
-        if word in _FLAGS:
-            flags.add(word)
-        elif word == b"LIMIT" and (number := next(words, None)) is not None:
-            limit = int64(number)
+    limit, flags = None, set()
+    for option, values in each_option(tuple(options), _OPTIONS):
+        flags.add(option)
+        if option == b"LIMIT":
+            limit = int64(values[0])
             if limit < 0:
                 raise _NEGATIVE_LIMIT
-        else:
-            raise SYNTAX_ERROR
     first, last = (b"", b"") if b"LITERAL" in flags else (b"-", b"+")
     return KeyRange(
         b"" if start == first else start, None if end == last else end, limit, b"REV" in flags, b"WITHVALUES" in flags

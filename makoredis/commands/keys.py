@@ -3,7 +3,7 @@
 from typing import Final
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import SYNTAX_ERROR, database_number
+from makoredis.commands.arguments import database_number, each_option
 from makoredis.commands.registry import command
 from makoredis.commands.time_series.ties import cut_ties, take_ties_along
 from makoredis.data import events, sizes
@@ -163,17 +163,11 @@ def copy(access: Access, source: bytes, destination: bytes, *options: bytes) -> 
 def _parse_copy_options(access: Access, options: tuple[bytes, ...]) -> tuple[int, bool]:
     """Returns the number of the destination's database, and whether REPLACE was given."""
     number, replaces = access.number, False
-    at = 0
-    while at < len(options):
-        option = options[at].upper()
+    for option, values in each_option(options, {b"REPLACE": 0, b"DB": 1}):
         if option == b"REPLACE":
             replaces = True
-        elif option == b"DB" and at + 1 < len(options):
-            at += 1
-            number = database_number(options[at], access.space.usable_count())
         else:
-            raise SYNTAX_ERROR
-        at += 1
+            number = database_number(values[0], access.space.usable_count())
     return number, replaces
 
 

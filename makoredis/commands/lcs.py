@@ -9,7 +9,7 @@ rows are also all that is needed to walk back: in row i, bit j says whether the 
 from typing import Any
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import SYNTAX_ERROR, int64
+from makoredis.commands.arguments import each_option, int64
 from makoredis.commands.registry import command
 from makoredis.data.access import Access
 from resp.replies import Map, Reply
@@ -59,25 +59,15 @@ def lcs(access: Access, first: bytes, second: bytes, *options: bytes) -> Reply:
 
 
 def _parse(options: tuple[bytes, ...]) -> _Options:
-    wants_length = wants_indexes = wants_match_lengths = False
-    match_length_min = at = 0
-    while at < len(options):
-        option = options[at].upper()
-        if option == b"LEN":
-            wants_length = True
-        elif option == b"IDX":
-            wants_indexes = True
-        elif option == b"WITHMATCHLEN":
-            wants_match_lengths = True
-        elif option == b"MINMATCHLEN" and at + 1 < len(options):
-            at += 1
-            match_length_min = max(int64(options[at]), 0)
-        else:
-            raise SYNTAX_ERROR
-        at += 1
-    if wants_length and wants_indexes:
+    given: set[bytes] = set()
+    match_length_min = 0
+    for option, values in each_option(options, {b"LEN": 0, b"IDX": 0, b"WITHMATCHLEN": 0, b"MINMATCHLEN": 1}):
+        given.add(option)
+        if option == b"MINMATCHLEN":
+            match_length_min = max(int64(values[0]), 0)
+    if b"LEN" in given and b"IDX" in given:
         raise LENGTH_AND_INDEXES
-    return _Options(wants_length, wants_indexes, wants_match_lengths, match_length_min)
+    return _Options(b"LEN" in given, b"IDX" in given, b"WITHMATCHLEN" in given, match_length_min)
 
 
 def _places(a: bytes, b: bytes) -> dict[int, int]:

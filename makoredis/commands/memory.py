@@ -6,7 +6,7 @@ That estimate has the sizes of Redis 7's structures and of its allocator's size 
 from collections.abc import Callable, Iterable
 from itertools import islice
 
-from makoredis.commands.arguments import SYNTAX_ERROR, int64
+from makoredis.commands.arguments import SYNTAX_ERROR, each_option, int64
 from makoredis.commands.registry import command
 from makoredis.data import paging
 from makoredis.data.access import Access
@@ -50,13 +50,9 @@ def string_bytes(length: int) -> int:
 @command("MEMORY|USAGE", "Estimates the memory usage of a key.")
 def memory_usage(access: Access, key: bytes, *options: bytes) -> int | None:
     """Accepts SAMPLES, and needs none: every value knows its size."""
-    at = 0
-    while at < len(options):
-        if options[at].upper() != b"SAMPLES" or at + 1 == len(options):
+    for _, (count,) in each_option(options, {b"SAMPLES": 1}):
+        if int64(count) < 0:
             raise SYNTAX_ERROR
-        if int64(options[at + 1]) < 0:
-            raise SYNTAX_ERROR
-        at += 2
     value = access.peek(key)
     return None if value is None else access.database.key_bytes(key, value)
 

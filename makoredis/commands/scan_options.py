@@ -1,9 +1,10 @@
 """What SCAN, SSCAN, HSCAN and ZSCAN share: the cursor and the options."""
 
 import re
+from typing import Final
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import SYNTAX_ERROR, int64
+from makoredis.commands.arguments import SYNTAX_ERROR, each_option, int64
 from makoredis.commands.glob import Matcher, matcher
 
 INVALID_CURSOR = ClientError("ERR invalid cursor")
@@ -11,6 +12,7 @@ COUNT_DEFAULT = 10
 
 _CURSOR = re.compile(rb"([+-]?[0-9]{1,20})(?:\0|\Z)")
 _CURSOR_MAX = 2**64 - 1
+_OPTIONS: Final = {b"COUNT": 1, b"MATCH": 1, b"TYPE": 1, b"NOVALUES": 0, b"NOSCORES": 0}
 
 
 class ScanOptions:
@@ -46,25 +48,17 @@ def parse_scan_options(options: tuple[bytes, ...], takes: frozenset[bytes] = fro
     Raises: ClientError for a bad count or an unknown option.
     """
     count, pattern, type_name, has_values = COUNT_DEFAULT, None, None, True
-    at = 0
-    while at < len(options):
-        option = options[at].upper()
-        if option in (b"NOVALUES", b"NOSCORES") and option in takes:
-            has_values = False
-            at += 1
-            continue
-        if at + 1 == len(options):
-            raise SYNTAX_ERROR
-        value = options[at + 1]
+    for option, values in each_option(options, _OPTIONS):
         if option == b"COUNT":
-            count = int64(value)
+            count = int64(values[0])
             if count < 1:
                 raise SYNTAX_ERROR
         elif option == b"MATCH":
-            pattern = None if value == b"*" else value
-        elif option == b"TYPE" and option in takes:
-            type_name = value.lower()
-        else:
+            pattern = None if values[0] == b"*" else values[0]
+        elif option not in takes:
             raise SYNTAX_ERROR
-        at += 2
+        elif option == b"TYPE":
+            type_name = values[0].lower()
+        else:
+            has_values = False
     return ScanOptions(count, pattern, matcher(pattern) if pattern is not None else None, type_name, has_values)

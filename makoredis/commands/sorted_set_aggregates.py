@@ -10,7 +10,7 @@ from itertools import repeat
 from operator import itemgetter
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, double, int64, ranged
+from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, double, each_option, int64, ranged
 from makoredis.commands.registry import command
 from makoredis.commands.sorted_set_arguments import pairs_reply
 from makoredis.commands.sorted_set_changes import store_scores
@@ -104,25 +104,19 @@ def _parse(
     sources, options = _sources(access, name, arguments)
     aggregate: Aggregate = _add
     with_scores, has_scores = False, True
-    at = 0
-    while at < len(options):
-        option = options[at].upper()
-        following = len(options) - at - 1
-        if option == b"WEIGHTS" and not is_difference and following >= len(sources):
-            for source, weight in zip(sources, options[at + 1 : at + 1 + len(sources)]):
+    for option, values in each_option(options, {b"WEIGHTS": len(sources), b"AGGREGATE": 1, b"WITHSCORES": 0}):
+        if option == b"WEIGHTS" and not is_difference:
+            for source, weight in zip(sources, values):
                 source.weight = double(weight, _WEIGHT_NOT_A_FLOAT)
-            at += len(sources)
-        elif option == b"AGGREGATE" and not is_difference and following:
-            at += 1
-            chosen = _AGGREGATES.get(options[at].upper())
+        elif option == b"AGGREGATE" and not is_difference:
+            chosen = _AGGREGATES.get(values[0].upper())
             if chosen is None:
                 raise SYNTAX_ERROR
-            aggregate, has_scores = chosen, options[at].upper() != b"COUNT"
+            aggregate, has_scores = chosen, values[0].upper() != b"COUNT"
         elif option == b"WITHSCORES" and not is_store:
             with_scores = True
         else:
             raise SYNTAX_ERROR
-        at += 1
     for source in sources:
         source.has_scores = has_scores
     if not is_difference:

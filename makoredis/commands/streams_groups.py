@@ -1,7 +1,7 @@
 """XGROUP: creating, moving and removing consumer groups and their consumers."""
 
 from makoredis.base.errors import ClientError, SubcommandError, printable
-from makoredis.commands.arguments import int64
+from makoredis.commands.arguments import each_option, int64
 from makoredis.commands.help import help_reply
 from makoredis.commands.publishing import publish
 from makoredis.commands.registry import command
@@ -151,17 +151,12 @@ def _options(subcommand: str, options: tuple[bytes, ...]) -> tuple[bool, int]:
     """MKSTREAM (of CREATE alone) and ENTRIESREAD."""
     makes_stream = False
     entries_read = UNKNOWN_READ
-    at = 0
-    while at < len(options):
-        option = options[at].upper()
-        if option == b"MKSTREAM" and subcommand == "create":
+    counts = {b"ENTRIESREAD": 1, b"MKSTREAM": 0} if subcommand == "create" else {b"ENTRIESREAD": 1}
+    for option, values in each_option(options, counts, lambda _: SubcommandError("XGROUP", subcommand.upper())):
+        if option == b"MKSTREAM":
             makes_stream = True
-            at += 1
-        elif option == b"ENTRIESREAD" and at + 1 < len(options):
-            entries_read = int64(options[at + 1])
+        else:
+            entries_read = int64(values[0])
             if entries_read < UNKNOWN_READ:
                 raise ClientError("ERR value for ENTRIESREAD must be positive or -1")
-            at += 2
-        else:
-            raise SubcommandError("XGROUP", subcommand.upper())
     return makes_stream, entries_read

@@ -5,7 +5,7 @@ from typing import Final
 
 from makoredis.base.errors import ClientError
 from makoredis.base.record import record
-from makoredis.commands.arguments import INT64_MAX, int64, pick_count, ranged, wrong_arity
+from makoredis.commands.arguments import INT64_MAX, each_option, int64, pick_count, ranged, wrong_arity
 from makoredis.commands.module_values import get
 from makoredis.commands.publishing import publish
 from makoredis.commands.registry import command
@@ -27,6 +27,7 @@ INVALID_EF: Final = ClientError("ERR invalid EF")
 _LINKS_MIN: Final = 4
 _QUANTIZATIONS = {b"NOQUANT": Quantization.NONE, b"Q8": Quantization.Q8, b"BIN": Quantization.BINARY}
 _NAMES = {Quantization.NONE: Simple("f32"), Quantization.Q8: Simple("int8"), Quantization.BINARY: Simple("bin")}
+_OPTIONS = {**dict.fromkeys(_QUANTIZATIONS, 0), b"CAS": 0, b"EF": 1, b"M": 1, b"SETATTR": 1}
 
 
 @record
@@ -40,24 +41,15 @@ class _Options:
 
 def _parse_options(words: tuple[bytes, ...]) -> _Options:
     quantization, links, attributes = Quantization.Q8, LINKS_DEFAULT, None
-    at = 0
-    while at < len(words):
-        word = words[at].upper()
-        at += 1
-        if word == b"CAS":
-            continue
-        if word in _QUANTIZATIONS:
-            quantization = _QUANTIZATIONS[word]
-            continue
-        if at == len(words) or word not in (b"EF", b"M", b"SETATTR"):
-            raise ClientError("ERR invalid option after element")
-        if word == b"EF":
-            ranged(words[at], 1, EFFORT_MAX, INVALID_EF)
-        elif word == b"M":
-            links = ranged(words[at], _LINKS_MIN, LINKS_MAX, ClientError("ERR invalid M"))
-        else:
-            attributes = words[at]
-        at += 1
+    for option, values in each_option(words, _OPTIONS, lambda _: ClientError("ERR invalid option after element")):
+        if option in _QUANTIZATIONS:
+            quantization = _QUANTIZATIONS[option]
+        elif option == b"EF":
+            ranged(values[0], 1, EFFORT_MAX, INVALID_EF)
+        elif option == b"M":
+            links = ranged(values[0], _LINKS_MIN, LINKS_MAX, ClientError("ERR invalid M"))
+        elif option == b"SETATTR":
+            attributes = values[0]
     return _Options(quantization, links, attributes)
 
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from makoredis.base.errors import ClientError
 from makoredis.base.record import record
-from makoredis.commands.arguments import INT64_MAX, double, ranged, wrong_arity
+from makoredis.commands.arguments import INT64_MAX, double, each_option, ranged, wrong_arity
 from makoredis.commands.module_values import get
 from makoredis.commands.registry import command
 from makoredis.commands.vectors.arguments import fitted, parse_vector
@@ -26,7 +26,8 @@ _COUNT_DEFAULT: Final = 10
 _EFFORT_PER_RESULT: Final = 100
 _DISTANCE_MAX: Final = 2.0
 _SYNTAX_ERROR: Final = ClientError("ERR syntax error in VSIM command")
-_FLAGS = frozenset((b"WITHSCORES", b"WITHATTRIBS", b"TRUTH", b"NOTHREAD"))
+_OPTIONS = dict.fromkeys((b"WITHSCORES", b"WITHATTRIBS", b"TRUTH", b"NOTHREAD"), 0)
+_OPTIONS |= dict.fromkeys((b"COUNT", b"EPSILON", b"EF", b"FILTER-EF", b"FILTER"), 1)
 
 Found = tuple[int, float]
 """A row, and how similar it is: 1 the same direction, 0 the opposite one."""
@@ -48,30 +49,21 @@ class _Search:
 def _parse_search(words: tuple[bytes, ...]) -> _Search:
     count, epsilon, effort, filter = _COUNT_DEFAULT, _DISTANCE_MAX, 0, None
     flags = set()
-    at = 0
-    while at < len(words):
-        option = words[at].upper()
-        at += 1
-        if option in _FLAGS:
-            flags.add(option)
-            continue
-        if at == len(words):
-            raise _SYNTAX_ERROR
+    for option, values in each_option(words, _OPTIONS, lambda _: _SYNTAX_ERROR):
         if option == b"COUNT":
-            count = ranged(words[at], 1, INT64_MAX, ClientError("ERR invalid COUNT"))
+            count = ranged(values[0], 1, INT64_MAX, ClientError("ERR invalid COUNT"))
         elif option == b"EPSILON":
-            epsilon = double(words[at], ClientError("ERR invalid EPSILON"))
+            epsilon = double(values[0], ClientError("ERR invalid EPSILON"))
             if epsilon <= 0:
                 raise ClientError("ERR invalid EPSILON")
         elif option == b"EF":
-            ranged(words[at], 1, EFFORT_MAX, INVALID_EF)
+            ranged(values[0], 1, EFFORT_MAX, INVALID_EF)
         elif option == b"FILTER-EF":
-            effort = ranged(words[at], 1, INT64_MAX, ClientError("ERR invalid FILTER-EF"))
+            effort = ranged(values[0], 1, INT64_MAX, ClientError("ERR invalid FILTER-EF"))
         elif option == b"FILTER":
-            filter = Filter(words[at].decode("utf-8", "surrogateescape"))
+            filter = Filter(values[0].decode("utf-8", "surrogateescape"))
         else:
-            raise _SYNTAX_ERROR
-        at += 1
+            flags.add(option)
     return _Search(count, epsilon, filter, effort or count * _EFFORT_PER_RESULT, frozenset(flags))
 
 
