@@ -1,9 +1,10 @@
 """The commands for effects on Redis's own types, on databases and on definitions, and those that create a value."""
 
 from collections.abc import Callable, Iterable
-from itertools import chain, cycle, islice
+from itertools import batched, chain, cycle
 from typing import Any
 
+from makoredis.copying.loader.requests import expiring, filling
 from makoredis.data import effects as e
 from makoredis.data import json_text
 from makoredis.data.config import DataConfig
@@ -38,41 +39,28 @@ def whole_value(key: bytes, value: Value, deadline_ms: int) -> list[Command]:
     """Replaces whatever the key holds. RESTORE is the last resort, because most consumers cannot read its payload."""
     if isinstance(value, bytes | bytearray):
         return _set_string(e.SetString(0, key, bytes(value), deadline_ms))
-    if isinstance(value, List):
-        commands = _filled("RPUSH", key, value)
-    elif isinstance(value, Set):
-        commands = _filled("SADD", key, value)
-    elif isinstance(value, SortedSet):
-        commands = _filled("ZADD", key, _scored(value.items()))
-    elif isinstance(value, Hash):
-        commands = _filled("HSET", key, value.flat())
-        for field, at in () if value.deadlines is None else value.deadlines.by_name.items():
-            commands += _hash_expire(e.HashExpire(0, key, [field], at))
-    elif isinstance(value, Array):
-        commands = _filled("ARMSET", key, _indexed(value.items()))
-        commands += [("ARSEEK", key, number(value.cursor))] if value.cursor else []
+    if isinstance(value, List | Set | SortedSet | Hash | Array):
+        name, elements = filling(value)
+        commands = _filled(name.decode(), key, elements)
+        if isinstance(value, Array) and value.cursor:
+            commands.append(("ARSEEK", key, number(value.cursor)))
     elif isinstance(value, Document):
         commands = [("JSON.SET", key, b"$", json_text.encode(value.root))]
     else:
         commands = [("RESTORE", key, b"0", dump(with_links(value), _CONFIG, compressible_bytes=0))]
-    return [("DEL", key), *commands, *(_set_deadline(e.SetDeadline(0, key, deadline_ms)) if deadline_ms else ())]
+    return [("DEL", key), *commands, *((each[0].decode(), *each[1:]) for each in expiring(key, value, deadline_ms))]
 
 
-def _filled(name: str, key: bytes, words: Iterable[bytes]) -> list[Command]:
-    rest = iter(words)
-    return [(name, key, *some) for some in iter(lambda: tuple(islice(rest, WORDS_MAX)), ())]
+def _filled(name: str, key: bytes, elements: Iterable[tuple[bytes, ...]]) -> list[Command]:
+    return [(name, key, *some) for some in batched(chain.from_iterable(elements), WORDS_MAX, strict=False)]
 
 
 def _scored(members: Iterable[tuple[bytes, float]]) -> Iterable[bytes]:
     return chain.from_iterable((format_double(score), member) for member, score in members)
 
 
-def _indexed(elements: Iterable[tuple[int, bytes]]) -> Iterable[bytes]:
-    return chain.from_iterable((number(index), element) for index, element in elements)
-
-
 def _array_put(it: e.ArrayPut) -> list[Command]:
-    commands = _filled("ARMSET", it.key, _indexed(zip(it.indexes, it.elements)))
+    commands = _filled("ARMSET", it.key, zip(map(number, it.indexes), it.elements))
     return commands if it.cursor is None else [*commands, ("ARSEEK", it.key, number(it.cursor))]
 
 

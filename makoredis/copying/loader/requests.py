@@ -4,7 +4,7 @@ One RESTORE of such a value would keep its leader busy until it is deposed, or n
 """
 
 from collections.abc import Iterable, Iterator
-from itertools import islice
+from itertools import batched, islice
 
 from makoredis.client.wire import Words
 from makoredis.copying.loader.target import Request
@@ -14,6 +14,7 @@ from makoredis.data.rdb.payload import dump
 from makoredis.data.values import Array, Hash, List, ModuleValue, Set, SortedSet, Stream, Value
 from makoredis.data.values.array import array_of
 from makoredis.data.values.stream import id_text
+from resp.numbers import format_double
 
 PIECE_BYTES = 256 << 10
 LENGTHS: dict[type, bytes] = {List: b"LLEN", Set: b"SCARD", Hash: b"HLEN", SortedSet: b"ZCARD", Stream: b"XLEN"}
@@ -59,10 +60,27 @@ def requests_of(entry: Entry, *, is_split: bool) -> Iterator[Request]:
     for name, *words in _additions(value):
         yield db, (name, key, *words)
     yield db, (LENGTHS[type(value)], key, b"%d" % len(value))
-    for field, deadline_ms in field_deadlines(value).items() if isinstance(value, Hash) else ():
-        yield db, (b"HPEXPIREAT", key, b"%d" % deadline_ms, b"FIELDS", b"1", field)
-    if entry.deadline_ms:
-        yield db, (b"PEXPIREAT", key, b"%d" % entry.deadline_ms)
+    for command in expiring(key, value, entry.deadline_ms):
+        yield db, command
+
+
+def filling(value: List | Set | Hash | SortedSet | Array) -> tuple[bytes, Iterable[Words]]:
+    """Returns the command that adds elements to such a collection, and its arguments for each of these."""
+    if isinstance(value, List | Set):
+        return b"RPUSH" if isinstance(value, List) else b"SADD", zip(value)
+    if isinstance(value, SortedSet):
+        return b"ZADD", ((format_double(score), member) for member, score in value.items())
+    if isinstance(value, Hash):
+        return b"HSET", batched(value.flat(), 2, strict=True)
+    return b"ARMSET", ((b"%d" % index, element) for index, element in value.items())
+
+
+def expiring(key: bytes, value: Value, deadline_ms: int) -> Iterator[Words]:
+    """Yields the commands that set the deadlines of a value's fields, and then that of its key (0: none)."""
+    for field, field_ms in field_deadlines(value).items():
+        yield b"HPEXPIREAT", key, b"%d" % field_ms, b"FIELDS", b"1", field
+    if deadline_ms:
+        yield b"PEXPIREAT", key, b"%d" % deadline_ms
 
 
 def head(value: Collection, length: int) -> Collection:
@@ -92,14 +110,9 @@ def _additions(value: Collection | bytes | bytearray) -> Iterator[Words]:
             piece = bytes(value[start : start + PIECE_BYTES])
             if piece != zeros or start + PIECE_BYTES >= len(value):
                 yield b"SETRANGE", b"%d" % start, piece
-    elif isinstance(value, List | Set):
-        yield from _pieces(b"RPUSH" if isinstance(value, List) else b"SADD", zip(islice(value, 1, None)))
-    elif isinstance(value, SortedSet):
-        yield from _pieces(b"ZADD", ((repr(score).encode(), member) for member, score in value.items()))
-    elif isinstance(value, Hash):
-        yield from _pieces(b"HSET", value.fields.items())
-    elif isinstance(value, Array):
-        yield from _pieces(b"ARMSET", ((b"%d" % index, element) for index, element in value.items()))
+    elif not isinstance(value, Stream):
+        name, elements = filling(value)
+        yield from _pieces(name, islice(elements, 1 if isinstance(value, List) else 0, None))  # others may repeat one
     else:
         for node in value.all_nodes():
             yield from ((b"XADD", id_text(id), *fields) for id, fields in node.read(0, node.count))
