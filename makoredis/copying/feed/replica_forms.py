@@ -16,10 +16,10 @@ from makoredis.copying.feed.core_types import Command, databases_needed
 from makoredis.copying.feed.feed import Change, Snapshot
 from makoredis.copying.feed.translation import is_shown
 from makoredis.data.config import DataConfig
-from makoredis.data.copying import copy_value
+from makoredis.data.copying import copy_value, for_redis_8_8
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb import types
-from makoredis.data.rdb.encode_stream import crashes_redis_8_8, for_redis_8_8
+from makoredis.data.rdb.encode_stream import crashes_redis_8_8
 from makoredis.data.rdb.payload import dump, restore
 from makoredis.data.values import Array, Hash, ModuleValue, Stream, Value
 from makoredis.search.catalog import name_of_entry

@@ -36,8 +36,9 @@ from makoredis.copying.loader.target import as_dict
 from makoredis.copying.loader.to_rdb import Fit, convert, unchanged
 from makoredis.copying.new_file import written_beside
 from makoredis.data.config import DataConfig
+from makoredis.data.copying import for_redis_8_8
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.rdb.encode_stream import crashes_redis_8_8, for_redis_8_8
+from makoredis.data.rdb.encode_stream import crashes_redis_8_8
 from makoredis.data.rdb.file import FileWriter
 from makoredis.data.rdb.payload import restore
 from makoredis.data.rdb.types import HASH_DEADLINES, STREAM_2

@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from itertools import groupby
 from operator import itemgetter
 
-from makoredis.data.copying import copy_value
 from makoredis.data.rdb import listpack
 from makoredis.data.rdb.types import STREAM_2, STREAM_5, STREAM_SAME_FIELDS
 from makoredis.data.rdb_io.writer import Writer
@@ -36,14 +35,6 @@ def crashes_redis_8_8(stream: Stream) -> bool:
         if listpack.has_disputed(node.names) or any(listpack.has_disputed(fields) for _, fields in entries):
             return True
     return False
-
-
-def for_redis_8_8(stream: Stream) -> Stream:
-    """Returns a copy of such a stream that is written in the newer version. Redis's default limits make it so."""
-    copy = copy_value(stream)
-    assert isinstance(copy, Stream)
-    copy.producers = Producers(DURATION_DEFAULT_SECONDS, SIZE_DEFAULT)
-    return copy
 
 
 def write_stream(writer: Writer, stream: Stream) -> None:
