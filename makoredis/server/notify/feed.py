@@ -300,8 +300,9 @@ class Feed:
         """Everything that was final at this time has been delivered; monotonic seconds."""
         shards, ts = self.node.shards, self.stream.complete_ts()
         if not self.stream.cursors and all(each.is_leader for each in shards.replicas.values()):
-            return now
-        self._recency.hear(shards.knowledge.global_ts, shards.leaders.all_known_at(), ts)
+            self._recency.hear(ts, now, ts)  # this counts when the node no longer leads all, or a shard is added
+        else:
+            self._recency.hear(shards.knowledge.global_ts, shards.leaders.all_known_at(), ts)
         return self._recency.at(ts)
 
     def close_all(self, reason: str) -> None:

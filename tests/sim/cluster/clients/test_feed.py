@@ -188,3 +188,20 @@ def test_the_checker_notices_a_stale_cache() -> None:
     history = History(lambda: 0)
     Cache(history, Random(0)).missing.add(b"key")
     assert history.problems([b"key"]) and not history.problems([b"other"])
+
+
+@pytest.mark.parametrize("command", ["MAKO ADDSHARD 2", "MAKO TRANSFER 2"])
+def test_a_node_that_has_long_led_everything_keeps_its_subscribers_when_that_ends(command):
+    world = World(max_staleness_seconds=3.0)
+    for group in (0, 1):
+        if world.leader(group).id != 1:
+            world.transfer(world.node(1), group)
+    world.run(500)
+    subscribers = [connect(world, process, "SUBSCRIBE jobs") for process in world.up()]
+    world.run(4000)
+    world.message_us = 50_000
+    assert world.ask(1, command) == "OK"
+    world.run(2000)
+    world.ask(1, "PUBLISH jobs after")
+    world.run(1000)
+    assert all(b"after" in each.replies and each.session.closed_reason is None for each in subscribers)
