@@ -70,8 +70,17 @@ def shown_leader(node: Node) -> NodeId | None:
 def named_master(node: Node) -> NodeId | None:
     """The one master that all nodes name to Sentinel clients: the lowest reachable node that leads a shard."""
     leaders = {NodeId(leader) for leader in _leaders(node).values() if leader}
-    reachable = [leader for leader in leaders if leader == node.settings.id or node.is_connected(leader)]
+    reachable = [leader for leader in leaders if leader == node.settings.id or _is_linked(node, leader)]
     return min(reachable or leaders, default=None)
+
+
+def _is_linked(node: Node, peer: NodeId) -> bool:
+    """Returns whether the connections to and from a peer are open.
+
+    A dead node's connection to this one closes together with its clients'. The other lasts some milliseconds longer,
+    until its keepalive process has ended too.
+    """
+    return node.transport is not None and node.transport.is_up(peer) and node.transport.callers.has(peer)
 
 
 def _leaders(node: Node) -> dict[ShardId, int]:
@@ -206,7 +215,8 @@ def alive_nodes(node: Node) -> set[NodeId]:
     led = [replica for replica in node.shards.replicas.values() if replica.is_leader] or [node.metadata]
     followers = [each for group in led for each in group.core.status().peers.items()]
     missed = {peer for peer, _ in followers} - {peer for peer, status in followers if status.is_live}
-    alive = {node.settings.id, *(peer for peer in transport.links if transport.is_alive(peer) and peer not in missed)}
+    heard = [peer for peer in transport.links if _is_linked(node, peer) and transport.is_alive(peer)]
+    alive = {node.settings.id, *(peer for peer in heard if peer not in missed)}
     return {each for each in alive if not node.connectivity.stop_of(each) or each in _leaders(node).values()}
 
 

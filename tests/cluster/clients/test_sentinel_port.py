@@ -1,6 +1,9 @@
 """The Sentinel port is a Sentinel and nothing else. A real Sentinel decides what it says."""
 
+import os
+import signal
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 import redis
@@ -104,6 +107,30 @@ def test_it_says_what_a_real_sentinel_says_through_a_failover(tmp_path):
         wait_for(lambda: len(ours.heard()) >= 3, "makoredis has failed over")
         assert ours.heard() == real.heard()
         settle("both show the old master as a replica that is down")
+
+
+def test_a_master_is_down_as_soon_as_its_clients_are_closed(tmp_path):
+    """Its keepalive process holds half of its peer connections until it notices the end. Here it never does."""
+    with Cluster(tmp_path, labels=[{"sentinel_port": port} for port in free_ports(3)]).start() as cluster:
+        leader = cluster.leader()
+        sentinels = [asker(each.settings["sentinel_port"]) for each in cluster.followers(leader)]
+
+        def is_named_healthy(ask):
+            words = ask("SENTINEL", "MASTER", "makoredis")
+            facts = dict(zip(words[::2], words[1::2]))
+            return facts["port"] == str(leader.port) and facts["flags"] == "master"
+
+        children = Path(f"/proc/{leader.process.pid}/task/{leader.process.pid}/children")
+        wait_for(lambda: all(map(is_named_healthy, sentinels)) and children.read_text(), "the cluster has settled")
+        keepalives = int(children.read_text().split()[0])
+        os.kill(keepalives, signal.SIGSTOP)
+        try:
+            leader.kill()
+            for ask in sentinels:
+                ask("PING")  # the node has now seen all that came before
+                assert not is_named_healthy(ask)
+        finally:
+            os.kill(keepalives, signal.SIGKILL)
 
 
 @pytest.fixture
