@@ -42,6 +42,7 @@ from makoredis.server.request.shares import Shares
 from makoredis.server.sessions.caller import Caller
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Session
+from makoredis.server.state.reply_limit import STEP_BYTES_MIN
 from makoredis.server.turn.clock import TurnClock
 from makoredis.txn.coordinator.attempt import Finished
 from makoredis.txn.messages import Part
@@ -199,7 +200,8 @@ class AllKeys:
             return
         try:
             found = joined(route.name, operation, parts, partial(self._asker, session), self.node.rng)
-            if estimated_size(found) > self.router.conditions.reply_limit.room_of(session):
+            size = estimated_size(found)
+            if size > STEP_BYTES_MIN and size > self.router.conditions.reply_limit.room_of(session):
                 raise ReplyTooLong
             reply: Raw | ClientError = Raw(encode(found, session.protocol))
         except ClientError as error:
