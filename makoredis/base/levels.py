@@ -21,6 +21,9 @@ DICTIONARIES: Final = 10
 REPLY_LIMITS: Final = 11
 """A request tells its leaders how long its replies may be."""
 
+SCRIPT_REPORTS: Final = 11
+"""A node that a script keeps busy tells its peers which one."""
+
 LEVEL_MAX: Final = 11
 """CONTRIBUTING.md says how to add a level."""
 

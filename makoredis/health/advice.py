@@ -30,6 +30,11 @@ class Cause(Enum):
         "These shards refuse writes. Reads and deletions work.",
         "Free or add disk space, or delete keys.",
     )
+    BLOCKING_SCRIPT = (
+        "That node's clients get BUSY, and commands on the keys of the shards that it leads wait.",
+        "Run `makoctl each SCRIPT KILL`, or `FUNCTION KILL` for a function. A script that has written cannot be "
+        "killed: send that node SIGTERM, which rolls the script back, and start it again.",
+    )
     FEW_FOLLOWERS = (
         "Writes get NOREPLICAS. Reads work.",
         "Start the missing nodes, or lower min-replicas-to-write with CONFIG SET.",
@@ -50,6 +55,10 @@ class Cause(Enum):
     NODE_UNREACHABLE = (
         "Other nodes still work with it. This node's clients may wait until the leaders have moved.",
         "Check the network between the two nodes, and the peer port's firewall.",
+    )
+    NODE_WORKING = (
+        "Its clients, and commands on the keys of the shards that it leads, wait until that ends.",
+        "Afterwards, read SLOWLOG GET there. If it lasts, the verdict names a script after busy-reply-threshold.",
     )
     NODE_NOT_VOTING = (
         "This node does not count towards a majority.",

@@ -18,7 +18,7 @@ from makoredis.base.ids import NodeId
 from makoredis.base.latencies import percentile
 from makoredis.base.record import wire_encode
 from makoredis.base.uptime import monotonic
-from makoredis.cluster.net.messages import ReportRequest, ReportResponse
+from makoredis.cluster.net.messages import ReportRequest, ReportResponse, RunsScript
 from makoredis.health import probe
 from makoredis.health.events import Observer, growth
 from makoredis.health.pings import Pings
@@ -64,7 +64,9 @@ class Recorder:
 
     def receivers(self) -> dict[type, Callable[[NodeId, Any], None]]:
         """Its entries in the table of peer messages."""
-        return {ReportRequest: self._respond, ReportResponse: self.survey.receive, **self._pings.receivers()}
+        reports: dict[type, Callable[[NodeId, Any], None]]
+        reports = {ReportRequest: self._respond, ReportResponse: self.survey.receive}
+        return {**reports, RunsScript: self.survey.note_script, **self._pings.receivers()}
 
     def judge_health(self, reply: Callable[[Reply], None], *, names_keys: bool) -> None:
         """MAKO HEALTH."""

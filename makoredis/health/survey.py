@@ -4,14 +4,14 @@
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 import msgspec
 
 from makoredis.base import console
 from makoredis.base.ids import NodeId
-from makoredis.cluster.net.messages import ReportRequest, ReportResponse
+from makoredis.cluster.net.messages import ReportRequest, ReportResponse, RunsScript
 from makoredis.health import probe
 from makoredis.health.redaction import without_names
 from makoredis.health.reports import NodeState, Report, decode_report
@@ -26,6 +26,8 @@ HUNG_SECONDS = 3.0
 """A node that has been silent for so long is not waited for. Even an idle one reports its links more often."""
 FRESH_SECONDS = 5.0
 """A connected node counts as up for this long after its last report."""
+SCRIPT_SECONDS = 2.0
+"""A node counts as busy with a script for this long after it has said so, unless it reports sooner."""
 NO_HISTORY = 1 << 62
 """A time that no sample has reached."""
 
@@ -51,6 +53,8 @@ class Survey:
         self._own_report = own_report
         self._states: dict[int, tuple[float, NodeState]] = {}
         """The last of each peer, and when it came."""
+        self._scripts: dict[int, tuple[float, RunsScript]] = {}
+        """This has the script that each peer has last said it runs, and when that came."""
         self._rounds: list[_Round] = []
         self.slow_commands = SlowCommandHistory()
 
@@ -74,7 +78,11 @@ class Survey:
 
         self.gather(lambda node: NO_HISTORY, done)
 
+    def note_script(self, peer: NodeId, script: RunsScript) -> None:
+        self._scripts[peer] = (self._server.node.now(), script)
+
     def receive(self, peer: NodeId, response: ReportResponse) -> None:
+        self._scripts.pop(peer, None)
         try:
             report = decode_report(response.encoded)
         except msgspec.DecodeError as error:
@@ -103,7 +111,9 @@ class Survey:
         self._rounds.remove(round)
         fresh = {peer: state for peer, (at, state) in self._states.items() if at > now - FRESH_SECONDS}
         states = {peer: fresh[peer] for peer in round.asked if peer in fresh} | {own.node: own}
-        round.done(overview(round.layout, states), round.reports)
+        scripts = {peer: script for peer, (at, script) in self._scripts.items() if at > now - SCRIPT_SECONDS}
+        working = self._server.node.inbox.long_work.busy_peers(now, 0.0)
+        round.done(overview(replace(round.layout, scripts=scripts, working=working), states), round.reports)
         return True
 
 

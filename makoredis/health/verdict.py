@@ -1,7 +1,8 @@
 """Judges the cluster from the states that its nodes have reported. Pure.
 
 * A node is *up* if it has reported, *unreachable* if it has not but other nodes work with it, and otherwise *down*.
-* A shard is *unavailable* without a leader, without a majority of its voters, or when no replica has disk space.
+* A shard is *unavailable* without a leader, without a majority of its voters, when no replica has disk space, or
+  while a script blocks its leader.
   The cluster is also unavailable while a shard refuses writes for `min-replicas-to-write`.
   It is *under-replicated* while a voter is down or lacks its data, or while it has fewer voters than it should.
 * The cluster is *unavailable* if any shard is, and *degraded* if anything else is wrong.
@@ -15,6 +16,7 @@ from itertools import zip_longest
 from typing import Any
 
 from makoredis.base.record import fields_of, record
+from makoredis.cluster.net.messages import RunsScript
 from makoredis.health.advice import Cause
 from makoredis.health.reports import NodeState, ReplicaState, ShardState
 from makoredis.placement.model import Labels
@@ -24,6 +26,7 @@ NAMES_MAX = 6
 STALLED_US = 5_000_000
 """A watermark that is older holds up replies for longer than any election does."""
 _ALL_WELL = "all nodes are up, and every shard has a leader and all its replicas"
+_BLOCKED = "a script blocks its leader"
 _OUTAGES = {
     "no majority": (Cause.NO_MAJORITY, "no majority of replicas is up"),
     "no leader": (Cause.NO_LEADER, "there is no leader"),
@@ -94,6 +97,10 @@ class Layout:
     """By an archive's id, the seconds for which it has not advanced."""
     lacks_archive: bool = False
     """The cluster was set up with an archive, and none can restore."""
+    scripts: dict[int, RunsScript] = field(default_factory=dict)
+    """By node, the script that keeps it busy."""
+    working: set[int] = field(default_factory=set)
+    """These nodes show signs of life from within one long command or message."""
 
     def voters_wanted(self, shard: int) -> int:
         if shard and self.replication_factor and not self.is_standalone:
@@ -216,6 +223,8 @@ def _shard(
         outage = "no majority"
     elif leader is None:
         outage = "no leader"
+    elif leader in layout.scripts:
+        outage = _BLOCKED
     else:
         outage = "no disk space" if all(state is not None and state.is_disk_full for state in writers) else None
     complete = sum(each["health"] == "up" for each in voters)
@@ -269,10 +278,42 @@ def _outages(layout: Layout, shards: list[Facts]) -> Reasons:
             yield cause, f"{text} for {shard_names(ids)}"
     if layout.awaiting:
         yield Cause.NEW_CLUSTER, f"writes to {shard_names(layout.awaiting)} are refused until all replicas have joined"
+    for node in sorted(layout.scripts):
+        if ids := _blocked_by(node, shards):
+            yield Cause.BLOCKING_SCRIPT, f"there are no replies from {shard_names(ids)}: {_script_text(layout, node)}"
     serving = [shard for shard in shards if shard["id"] and not shard["outage"] and shard["phase"] != "starting"]
     if ids := [shard["id"] for shard in serving if _followers(shard) < layout.followers_min]:
         lack = f"fewer followers with data are up than min-replicas-to-write ({layout.followers_min})"
         yield Cause.FEW_FOLLOWERS, f"writes to {shard_names(ids)} are refused, because {lack}"
+
+
+def _blocked_by(node: int, shards: list[Facts]) -> list[int]:
+    return [shard["id"] for shard in shards if shard["outage"] == _BLOCKED and shard["leader"] == node]
+
+
+def _script_text(layout: Layout, node: int) -> str:
+    script = layout.scripts[node]
+    kind = "function" if script.is_function else "script"
+    kill = f"{kind.upper()} KILL"
+    remedy = f"it has written, so {kill} cannot end it" if script.has_written else f"{kill} there ends it"
+    return f"node {node} has been running the {kind} {script.name} for {script.seconds} s; {remedy}"
+
+
+def _silent_nodes(layout: Layout, nodes: list[Facts], shards: list[Facts]) -> Reasons:
+    """Names the nodes that have not reported. `_outages` has the scripts that block a shard."""
+    down = Cause.NODE_MISSING if any(shard["outage"] for shard in shards) else Cause.NODE_DOWN
+    others = [node for node in nodes if node["id"] not in layout.scripts]
+    unreachable = [node["id"] for node in others if node["health"] == "unreachable"]
+    for ids, cause, text in (
+        ([node["id"] for node in others if node["health"] == "down"], down, "down"),
+        ([id for id in unreachable if id not in layout.working], Cause.NODE_UNREACHABLE, "not responding to this node"),
+        ([id for id in unreachable if id in layout.working], Cause.NODE_WORKING, "busy with a long command"),
+    ):
+        if ids:
+            yield cause, f"{_names('node', ids)} {'is' if len(ids) == 1 else 'are'} {text}"
+    for node in sorted(layout.scripts):
+        if not _blocked_by(node, shards):
+            yield Cause.BLOCKING_SCRIPT, _script_text(layout, node)
 
 
 def _followers(shard: Facts) -> int:
@@ -282,11 +323,7 @@ def _followers(shard: Facts) -> int:
 
 
 def _defects(layout: Layout, nodes: list[Facts], shards: list[Facts], states: States) -> Reasons:
-    down = Cause.NODE_MISSING if any(shard["outage"] for shard in shards) else Cause.NODE_DOWN
-    unreachable = ("unreachable", Cause.NODE_UNREACHABLE, "not responding to this node")
-    for health, cause, text in (("down", down, "down"), unreachable):
-        if ids := [node["id"] for node in nodes if node["health"] == health]:
-            yield cause, f"{_names('node', ids)} {'is' if len(ids) == 1 else 'are'} {text}"
+    yield from _silent_nodes(layout, nodes, shards)
     if layout.problem and not layout.refuses_writes:
         yield Cause.NODE_NOT_VOTING, f"node {layout.node}: {layout.problem}"
     yield from ((Cause.DAMAGE, text) for text in layout.repairs)

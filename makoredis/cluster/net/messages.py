@@ -267,6 +267,19 @@ class ReportResponse(Wire, tag=71):
     """An `health.reports.Report`."""
 
 
+class RunsScript(Wire, tag=201):
+    """A script has kept the sender busy for longer than `busy-reply-threshold`; from feature level 11 on.
+
+    The sender repeats this while the script runs, since it cannot respond to a `ReportRequest`.
+    """
+
+    name: str
+    """This is the script's SHA1, or the function's name."""
+    is_function: bool
+    has_written: bool
+    seconds: int
+
+
 class ToShard(Wire, tag=20):
     """For the leader of a shard: an encoded `txn.messages.ShardMessage`."""
 
@@ -566,6 +579,7 @@ PeerMessage = (
     | Pong
     | ReportRequest
     | ReportResponse
+    | RunsScript
     | BatchMessage
     | FeedMessage
     | VerifyMessage

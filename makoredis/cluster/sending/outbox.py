@@ -207,6 +207,13 @@ class Outbox:
             self.transport.send(peer, _SIGN_OF_NODE)
         self.hurry()
 
+    def say_now(self, message: PeerMessage) -> None:
+        """Sends all peers a message from within a running script, where no turn ends."""
+        if self.transport is not None:
+            for peer in self.transport.connected():
+                self.transport.send(peer, message)
+            self.hurry()
+
     def tick(self) -> None:
         """The loop runs again."""
         self._sign_count = 0

@@ -15,7 +15,9 @@ import trio
 from makoredis.base import console
 from makoredis.base.clock import HybridClock
 from makoredis.base.errors import ClientError
+from makoredis.base.levels import SCRIPT_REPORTS
 from makoredis.base.uptime import monotonic
+from makoredis.cluster.net.messages import RunsScript
 from makoredis.cluster.node import Node
 from makoredis.commands.counters import Counters
 from makoredis.commands.lua.engine import ScriptEngine
@@ -46,6 +48,8 @@ _VOID_SECONDS_MAX: Final = 0.05
 not so, and may loop."""
 _STOP_SECONDS_MAX: Final = 5.0
 """After a stop signal, a script may run for so long in all, or until `busy-reply-threshold` if that is less."""
+BUSY_REPORT_SECONDS: Final = 0.5
+"""A busy node repeats `RunsScript` this often."""
 _LOAD_SECONDS_MAX: Final = 0.5
 """How long FUNCTION LOAD may run a library's code, which only has to register functions."""
 
@@ -140,6 +144,8 @@ class Scripting(Surroundings):
         """That of the transaction in which a MULTI block's commands on the server run now."""
         self._time_us = 0
         """What TIME has given the present run; 0: nothing yet."""
+        self._report_at = 0.0
+        """The next `RunsScript` is due when the run has lasted this long."""
         self._started = 0.0
         self._is_killed = False
         self.kill_count = 0
@@ -254,6 +260,7 @@ class Scripting(Surroundings):
             return
         if not self.conditions.is_busy:
             self._become_busy(elapsed)
+        self._report_busy(self.run_of_now, elapsed)
         self.serve_others(self._session)
         if self.stop_event.is_set():
             raise ServerStops
@@ -262,11 +269,18 @@ class Scripting(Surroundings):
             raise RunEnded("ERR Script killed by user with SCRIPT KILL...")
 
     def _become_busy(self, elapsed: float) -> None:
-        self.conditions.is_busy = True
+        self.conditions.is_busy, self._report_at = True, 0.0
         self.conditions.refresh()
         command = "SCRIPT KILL" if self.kind is RunKind.SCRIPT else "FUNCTION KILL"
         name, duration_ms = self.name.decode("latin-1"), int(elapsed * 1000)
         console.log("warning", f"slow script {name}: still running after {duration_ms} ms; {command} ends it")
+
+    def _report_busy(self, run: ScriptRun, elapsed: float) -> None:
+        """Tells the peers of the script, so that health names it."""
+        if elapsed >= self._report_at and self.node.levels.active >= SCRIPT_REPORTS:
+            self._report_at = elapsed + BUSY_REPORT_SECONDS
+            name, is_function = self.name.decode("latin-1"), self.kind is not RunKind.SCRIPT
+            self.node.outbox.say_now(RunsScript(name, is_function, run.has_written, int(elapsed)))
 
     # -- what scripts may do
 

@@ -5,6 +5,7 @@ import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from hashlib import sha1
 from pathlib import Path
 from typing import Any
 
@@ -84,6 +85,11 @@ def test_a_script_that_does_not_end_is_ended(tmp_path: Path, capsys: pytest.Capt
             with ThreadPoolExecutor() as pool, follower.client() as client:
                 script = pool.submit(client.eval, "while true do end", 0)
                 wait_for(lambda: _is_busy(leader), "the script runs")
+                if asked is follower:
+                    assert main(["--port", str(asked.port), "health"]) != 0
+                    shown = capsys.readouterr().out
+                    assert "unavailable" in shown and "no replies from shard 1" in shown and "firewall" not in shown
+                    assert sha1(b"while true do end").hexdigest() in shown and "SCRIPT KILL" in shown
                 main(["--port", str(asked.port), "--timeout", "10", "each", "SCRIPT", "KILL"])
                 assert f"{leader.id}: OK" in capsys.readouterr().out
                 with pytest.raises(redis.ResponseError, match="Script killed by user"):

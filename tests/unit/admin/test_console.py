@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from makoredis.base.record import changed
+from makoredis.cluster.net.messages import RunsScript
 from makoredis.health.events import Observation, Observer
 from makoredis.health.reports import (
     EVENTS_MAX,
@@ -269,3 +270,27 @@ def test_a_death_soon_after_a_short_absence_is_an_event_of_its_own() -> None:
     gone, back = "node 2 became unreachable", "node 2 became reachable"
     histories = {1: history(Event(8, "link", gone)), 3: history(Event(1, "link", gone), Event(2, "link", back))}
     assert [(event["time"], event["text"]) for event in recent_events(histories)] == [(8, gone), (2, back), (1, gone)]
+
+
+@pytest.mark.parametrize(
+    "busy, verdict, reason",
+    [
+        (
+            {"scripts": {3: RunsScript("f", True, False, 7)}},
+            "unavailable",
+            "there are no replies from shard 2: node 3 has been running the function f for 7 s; "
+            "FUNCTION KILL there ends it",
+        ),
+        (
+            {"scripts": {5: RunsScript("ab", False, True, 6)}},
+            "degraded",
+            "node 5 has been running the script ab for 6 s; it has written, so SCRIPT KILL cannot end it",
+        ),
+        ({"working": {3}}, "degraded", "node 3 is busy with a long command"),
+    ],
+)
+def test_a_busy_node_is_not_taken_for_one_behind_a_firewall(busy, verdict, reason):
+    [[node]] = busy.values()
+    reports = states("12345".replace(str(node), ""), "12345", replicas={5: {"is_live": True}})
+    shown = overview(replace(LAYOUT, **busy), reports)
+    assert (shown["verdict"], shown["reasons"]) == (verdict, [reason]) and "firewall" not in str(shown["advice"])
