@@ -15,8 +15,8 @@ BLOCKS: Final = 6
 LEVEL_MIN: Final = 10
 """The previous release's level. A running node uses all that it has, so no lower level needs a name."""
 
-PEER_PROOF: Final = 10
-DICTIONARIES: Final = 10
+LOGGED_FILES: Final = 11
+"""The log has all users and shared parameters, and no node follows its own files."""
 
 REPLY_LIMITS: Final = 11
 """A request tells its leaders how long its replies may be."""

@@ -8,11 +8,10 @@ from collections.abc import Collection, Container
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.ids import NodeId
+from makoredis.base.levels import LOGGED_FILES
 from makoredis.cluster.net.messages import Hello, StatedSettings
 from makoredis.cluster.sending.outbox import Outbox
 
-LOGGED_FILES = 11
-"""From this feature level on, the log has all users and shared parameters, and no node follows its own files."""
 NAMED_MAX = 5
 """A refusal names at most this many keys."""
 _USER = b"user "

@@ -16,11 +16,11 @@ from typing import Any, get_args
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal, Retryable, StorageError
 from makoredis.base.ids import Index, NodeId
-from makoredis.base.levels import LEVEL_MIN
+from makoredis.base.levels import LEVEL_MIN, LOGGED_FILES
 from makoredis.base.record import changed
 from makoredis.cluster.hosting.driver import Hosting
 from makoredis.cluster.identity import registry
-from makoredis.cluster.identity.agreement import LOGGED_FILES, Agreement, key_names
+from makoredis.cluster.identity.agreement import Agreement, key_names
 from makoredis.cluster.identity.levels import Levels, old_peer_refusal
 from makoredis.cluster.identity.screening import Screening
 from makoredis.cluster.membership.driver import Membership

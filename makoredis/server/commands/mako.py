@@ -15,9 +15,8 @@ from makoredis.base.addresses import address_text, read_address
 from makoredis.base.config import checked_key
 from makoredis.base.errors import Busy, ClientError, NotLeader, printable
 from makoredis.base.ids import NODE_ID_MAX, NodeId, ShardId
-from makoredis.base.levels import LEVEL_MAX
+from makoredis.base.levels import LEVEL_MAX, LOGGED_FILES
 from makoredis.base.record import changed
-from makoredis.cluster.identity.agreement import LOGGED_FILES
 from makoredis.cluster.topology.members import (
     Address,
     added,

@@ -15,8 +15,8 @@ from math import inf
 
 from makoredis.base.errors import BadValue, ClientError
 from makoredis.base.ids import NodeId
+from makoredis.base.levels import LOGGED_FILES
 from makoredis.base.record import changed, wire_encode
-from makoredis.cluster.identity.agreement import LOGGED_FILES
 from makoredis.cluster.log.log_owner import nothing
 from makoredis.cluster.net.messages import SettingsNews, SettingsRequest
 from makoredis.cluster.node import Node
