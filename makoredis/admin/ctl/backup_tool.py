@@ -16,6 +16,7 @@ from makoredis.client.node_client import await_node, seconds_left
 from makoredis.client.wire import Address, Failed, Outcome, Refused, Wire, is_disconnect
 from makoredis.cluster.checkpoints.backup import BackupHead
 from makoredis.copying.loader.backup_file import BackupFile, NotABackup, damaged_texts, left_out_text
+from makoredis.copying.loader.copy_mark import checksum
 from makoredis.copying.loader.download import PIECE_SECONDS_MIN, begin_backup, download
 from makoredis.copying.loader.load import ending_with
 from makoredis.copying.loader.restore import NOTHING_RESTORED, Restore, Wanted, outcome_text
@@ -78,7 +79,7 @@ def restore(address: Address, path: Path, wanted: Wanted) -> Outcome:
     with ExitStack() as stack:
         with ending_with(NOTHING_RESTORED), _reading(path):
             backup = BackupFile(stack.enter_context(path.open("rb")))
-            head, restoring = backup.head, stack.enter_context(closing(Restore(address, wanted)))
+            head, restoring = backup.head, stack.enter_context(closing(Restore(address, wanted, checksum([path]))))
             for piece in backup.items():
                 restoring.select(piece, _moment_ms(head), head.settings)
             restoring.check(backup.definitions(), head.settings, head.file_settings)

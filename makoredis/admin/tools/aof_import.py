@@ -52,4 +52,4 @@ def import_parts(address: Address, parts: list[Path], *, replaces: bool) -> Cont
                     export_file(private, keys, pauses=False)
             except Fatal as error:
                 raise Failed(str(error)) from None
-        return import_contents(address, keys, replaces=replaces, name=parts[0].name)
+        return import_contents(address, keys, replaces=replaces, parts=parts)

@@ -73,7 +73,7 @@ def restore(archive: Archive, address: Address, moment_us: int | None, wanted: W
                 moment_us, at = moment_of(manifest, ts), moment_text(ts)
             else:
                 at = moment_text(moment_us)
-            restoring = stack.enter_context(closing(Restore(address, wanted)))
+            restoring = stack.enter_context(closing(Restore(address, wanted, manifest.id)))
             spool = stack.enter_context(closing(Spool()))
             backup, replayed = _prepare(archive, manifest, moment_us, ts, spool, restoring)
         restoring.write(_spooled(spool))

@@ -125,7 +125,7 @@ class Cutover:
 
     def _end_for_tool(self, stage: Stage) -> str:
         """Runs in the guard, which has the state from before the pause."""
-        self._target.close()
+        self._target.detach()
         if stage is Stage.DEMOTED:
             self._undoing = [_PROMOTE, _UNPAUSE]
         try:

@@ -25,10 +25,11 @@ from makoredis.copying.cutover.users import user_commands
 from makoredis.copying.from_redis.replay import HistoryWriter, history_parser
 from makoredis.copying.from_redis.replica_feed import ReplicaFeed, ReplicaLink
 from makoredis.copying.from_redis.scope import only_keys
-from makoredis.copying.from_redis.takeover import Claim, Superseded
+from makoredis.copying.from_redis.takeover import Claim
 from makoredis.copying.from_redis.verify import verify
 from makoredis.copying.loader import settings
 from makoredis.copying.loader.load import ending_with
+from makoredis.copying.loader.target import Fenced
 
 QUIET_SECONDS = 1.0
 """After Ctrl-C, the source is watched for at least this time, and must take no write."""
@@ -94,7 +95,7 @@ class Follower:
             text = self._take_over(replaces=replaces, verifies=verifies, keeps_others=keeps_others)
             self._replay.finish()
             self._claim.end(is_whole=True)
-        except Superseded:
+        except Fenced:
             self._undo_cutover()
             raise
         except BaseException:

@@ -7,7 +7,7 @@ checked as for a restore, before anything is written.
 import re
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from pathlib import Path
 
@@ -16,7 +16,7 @@ from makoredis.client.progress import Progress
 from makoredis.client.wire import BATCH_BYTES, BATCH_KEYS, READ_BYTES, Address, Failed, Refused, shown
 from makoredis.copying.from_redis.definitions import define, taken_entries, usable_entries
 from makoredis.copying.from_redis.export import libraries_of
-from makoredis.copying.loader.copy_mark import CopyMark, is_empty
+from makoredis.copying.loader.copy_mark import CopyMark, checksum, is_empty
 from makoredis.copying.loader.load import Existing, Load, ending_with
 from makoredis.copying.loader.target import Target, as_dict
 from makoredis.data.rdb.file import Entry, FileFacts, Library, Section, read_file
@@ -49,21 +49,26 @@ class CommandsFollow(Failed):
     """The file goes on behind its RDB part, as an append-only file does."""
 
 
-def import_contents(address: Address, path: Path, *, replaces: bool, name: str = "", marks: bool = True) -> Contents:
+def import_contents(
+    address: Address, path: Path, *, replaces: bool, parts: Sequence[Path] = (), marks: bool = True
+) -> Contents:
     """Writes a file to a server, and returns what the file held.
 
     Args:
-        name: what the target's mark calls the file, if not by its own name.
+        parts: the append-only files from which the file was made. They identify the import.
         marks: False for a private server, which has no clients.
     Raises: Failed, Refused, OSError.
     """
     with closing(Target(address)) as target:
         checked = Import(target, path, int(time.time() * 1000), replaces=replaces, is_whole=True)
         overwrites = "which also overwrites what clients have written to these keys since"
+        if not marks:
+            checked.write()
+            return checked.contents
+        sources = parts or [path]
+        mark = CopyMark(target, "import", sources[0].name, checksum(sources))
         with ending_with(f"the import is partial: run it again with --replace, {overwrites}"):
-            mark = CopyMark(target, "import", name or path.name)
-            if marks:
-                mark.set(hides_keys=is_empty(target))
+            mark.set(hides_keys=is_empty(target))
             checked.write()
             mark.clear()
     return checked.contents

@@ -6,7 +6,6 @@ what the target had beside the source's data. So the next run knows that any oth
 
 import secrets
 import sys
-import time
 from collections.abc import Callable
 from itertools import islice
 from pathlib import Path
@@ -25,9 +24,9 @@ from makoredis.copying.from_redis.source_keys import SourceKeys
 from makoredis.copying.loader.copy_mark import is_empty
 from makoredis.copying.loader.evictions import Evictions
 from makoredis.copying.loader.takeover_records import CHECK_SECONDS, Records
-from makoredis.copying.loader.target import Target, as_dict
+from makoredis.copying.loader.target import Fenced, Target, as_dict
 from makoredis.data.rdb.file import Entry
-from makoredis.server.state.takeovers import Takeover, problem_of
+from makoredis.server.state.takeovers import TAKEOVER, Takeover, problem_of
 from resp.parser import Request
 
 KEPT_MAX = 1000
@@ -35,10 +34,6 @@ KEPT_MAX = 1000
 _BEGIN_AGAIN = (
     "stop every follow, run FLUSHALL and FUNCTION FLUSH on the target if it has no other data, and begin again"
 )
-
-
-class Superseded(Failed):
-    """The target no longer has this process's record, so this process must not write to it any more."""
 
 
 class Claim:
@@ -92,14 +87,17 @@ class Claim:
             raise Failed(f"{self._own.source} is migrating a slot; follow it when the resharding has ended")
         self._histories = {info[name] for name in ("master_replid", "master_replid2") if name in info}
         self._own = changed(self._own, slots=slots, is_shared=self._is_cluster and not slots)
-        if loads := self._records.loads():
-            raise Failed(f"at {self._target.address.place}, {problem_of(loads[0])}")
+        self._check_no_load()
         for earlier in filter(self._is_earlier, self._records.read()):
             unfinished = f"{self._target.address.place} has keys of an unfinished takeover from {earlier.source}"
             if earlier.slots != slots and any(scope.keys_in(self._target, slots)):
                 raise Failed(f"{unfinished}, which had other slots then; {_BEGIN_AGAIN}")
             if not replaces and any(scope.keys_in(self._target, slots)):
                 raise Failed(f"{unfinished}; --replace overwrites or deletes all keys that were written since it began")
+
+    def _check_no_load(self) -> None:
+        if loads := self._records.loads():
+            raise Failed(f"at {self._target.address.place}, {problem_of(loads[0])}")
 
     def note_history(self, history: str) -> None:
         """Takes the snapshot's replication id. A Redis changes its id when it gets its first replica."""
@@ -114,6 +112,7 @@ class Claim:
 
     def begin(self, snapshot: Path, overwritten: Entry | None) -> None:
         """Writes the record, and deletes what an earlier run has copied and the source has deleted since."""
+        self._check_no_load()  # one may have begun during the download
         self._identify_others(snapshot)
         self._records.fence(self._is_earlier)
         extra = self.kept = scope.names_beside(self._target, self._own.slots, snapshot)
@@ -135,14 +134,21 @@ class Claim:
         self._own = changed(self._own, hides_keys=self._has_no_other_keys())
         self._records.update(self._with_own)
         self.is_begun = True
+        self._target.attach(self._own.token, TAKEOVER)
         self.check()
         if self.may_share_keys:
-            time.sleep(CHECK_SECONDS)  # the other tools then know that they share the target
+            self._inform_others()
         if stale := sorted(extra - self.kept):
             _warn(f"deleting {len(stale):,} keys, functions or indexes that {self._own.source} no longer has")
             self._target.ask_all([*map(scope.deletion, stale)])
         if keys := only_keys(self.kept):
             _warn(f"{self._described(keys)}; they stay")
+
+    def _inform_others(self) -> None:
+        """Has the other processes in these slots confirm that they share the target, and fences those that do not."""
+        others = {each.token for each in self._records.read() if self._overlaps(each) and not each.has_failed}
+        silent = self._records.unresponsive(others - {self._own.token})
+        self._records.fence(lambda each: each.token in silent)
 
     def _has_no_other_keys(self) -> bool:
         """Returns whether the target is empty, or has only keys of copies that are not whole."""
@@ -228,12 +234,11 @@ class Claim:
             self._check_due, self._connections = now + CHECK_SECONDS, self._target.retries
 
     def check_record(self) -> None:
-        """Raises Superseded if the record is gone."""
+        """Raises Fenced if the record is gone."""
         self._target.await_server(self._restart_seconds)
         own = next((each for each in self._records.read() if each.token == self._own.token), None)
         if own is None:
-            causes = "another process has repeated or abandoned it, or the target has lost its data"
-            raise Superseded(f"{self._target.address.place} no longer has this takeover: {causes}")
+            raise Fenced(self._target.address.place, TAKEOVER)
         self._own = own
         if own.is_probed and self._is_linked():
             self._records.set_probed({own.token}, is_probed=False)
@@ -343,6 +348,7 @@ class Claim:
     def end(self, *, is_whole: bool) -> None:
         """Removes the record, or notes the failure in it."""
         token = self._own.token
+        self._target.detach()
         if is_whole:
             self._records.update(lambda records: [each for each in records if each.token != token])
         else:
@@ -366,20 +372,26 @@ def abandon(target: Target, source: str) -> str:
         """Deadlines are released by slot, so another source in these slots cannot go on either."""
         return other.source == source or any(mask_of(other.slots) & mask_of(each.slots) for each in meant)
 
-    records.fence(is_affected)
+    token = secrets.token_bytes(8)
+    records.fence(is_affected, token)
+    target.attach(token, TAKEOVER)
     for each in meant:
         _release_slots(target, each.slots)
-    records.update(lambda present: [each for each in present if each.source != source])
+    target.detach()
+    records.update(lambda present: [each for each in present if (each.source, each.token) != (source, token)])
     return f"the takeover from {source} is abandoned; its keys stay and expire, and the copy may be incomplete"
 
 
 def fail_copied_takeovers(target: Target) -> list[str]:
-    """Gives a standby's keys their true deadlines before its promotion. Returns the sources of its takeovers."""
+    """Gives a standby's keys their true deadlines before its promotion. Returns the sources of its takeovers.
+
+    No tool of the source may go on here, because the standby may lack its last writes.
+    """
     records = Records(target)
-    if listed := records.read():
-        for slots in {each.slots for each in listed}:
-            _release_slots(target, slots)
-        records.update(lambda all: [changed(each, token=b"", has_failed=True) for each in all])
+    listed = records.read()
+    for slots in {each.slots for each in listed}:
+        _release_slots(target, slots)
+    records.fence_all()
     return [each.source for each in listed]
 
 

@@ -5,6 +5,7 @@ keys into a live database, and deletes nothing.
 """
 
 import argparse
+import hashlib
 import secrets
 import sys
 import time
@@ -72,9 +73,12 @@ def _masked(name: bytes, value: bytes) -> bytes:
 class Restore:
     """`select` for each piece of the backup, `check`, then `write`. Methods raise Failed and Refused."""
 
-    def __init__(self, address: Address, wanted: Wanted) -> None:
-        """Refuses at once what does not depend on the backup."""
+    def __init__(self, address: Address, wanted: Wanted, identity: str) -> None:
+        """Refuses at once what does not depend on the backup. `identity` is a file's checksum, or an archive's id."""
         self._wanted = wanted
+        selected = identity, sorted(wanted.patterns), sorted(wanted.databases)
+        self._identity = hashlib.sha256(repr(selected).encode()).hexdigest()
+        """A restore of other keys of the same backup does not finish this one."""
         self._selection = Selection(wanted.patterns, wanted.databases, wanted.extension_ms)
         self._is_whole = not self._selection.is_partial
         self._target = Target(address, wanted.patience_seconds)
@@ -273,11 +277,12 @@ class Restore:
         if self._wanted.is_dry_run:
             return
         target, load = self._target, self._load
-        mark, self._hides_keys = CopyMark(target, "restore", self._wanted.source), self._is_whole or is_empty(target)
+        mark = CopyMark(target, "restore", self._wanted.source, self._identity)
+        self._hides_keys = self._is_whole or is_empty(target)
         print(f"makoctl: writing {load.total:,} keys; if this is killed, {self._advice()}", file=sys.stderr, flush=True)
         limits = {key: value for key, value in self._settings.items() if settings.is_encoding_limit(key)}
         with ending_with(lambda: f"the restore is partial, and {self._advice()}"):
-            mark.set(hides_keys=self._hides_keys)
+            mark.set(hides_keys=self._hides_keys, replaces_all=self._is_whole)
             if self._locks:
                 self._lock()
             if self._takeovers is not None:
@@ -290,7 +295,7 @@ class Restore:
             load.write(requests)
             if self._is_whole:
                 self._check_kept()
-            mark.clear(ends_others=self._is_whole)
+            mark.clear()
         with ending_with("all keys were restored"):  # these may refuse writes, or end this connection
             others = {key: value for key, value in self._settings.items() if key not in limits}
             settings.apply(settings.commands_of(others, target), target)

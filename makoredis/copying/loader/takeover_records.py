@@ -12,9 +12,7 @@ from makoredis.copying.loader.target import PATIENCE_SECONDS, Target
 from makoredis.server.state.takeovers import TAKEOVER, Takeover, copies_of, takeovers_of
 
 CHECK_SECONDS = 1.0
-"""A process sends no write later than this after it has read its record."""
-FENCE_SECONDS = 2 * CHECK_SECONDS
-"""A process that takes a record away waits so long for the previous one to stop."""
+"""A takeover reads its record at this interval, to answer probes and to learn of other sources."""
 PROBE_SECONDS = 10 * CHECK_SECONDS
 """A process has this time to show that it still follows its source."""
 
@@ -43,11 +41,22 @@ class Records:
                 return
         raise Refused(f"{self._target.address.place} has not stored the record of the takeover")
 
-    def fence(self, is_meant: Callable[[Takeover], bool]) -> None:
-        """Ends the processes that may still run some takeovers."""
-        if any(is_meant(each) and not each.has_failed for each in self.read()):
-            self.update(lambda all: [changed(r, token=b"", has_failed=True) if is_meant(r) else r for r in all])
-            time.sleep(FENCE_SECONDS)
+    def fence(self, is_meant: Callable[[Takeover], bool], token: bytes = b"") -> None:
+        """Gives some takeovers another token, or none, so that the leaders refuse the writes of their processes."""
+        if any(map(is_meant, self.read())):
+            self.update(lambda all: [changed(r, token=token, has_failed=True) if is_meant(r) else r for r in all])
+            if not self._target.checks_tokens:  # with a node of 0.10.0, a process ends when it has read its record
+                time.sleep(2 * CHECK_SECONDS)
+
+    def fence_all(self) -> None:
+        """Takes the tokens from the records of takeovers and of loads."""
+        for _ in attempts(PATIENCE_SECONDS):
+            records = copies_of(stored := self._ask(b"TAKEOVERS"))
+            fenced = [changed(each, token=b"", has_failed=each.kind == TAKEOVER) for each in records]
+            if fenced == records:
+                return
+            self._ask(b"SETTAKEOVERS", stored, wire_encode(fenced))
+        raise Refused(f"{self._target.address.place} has not stored the records of its unfinished copies")
 
     def unresponsive(self, tokens: set[bytes]) -> set[bytes]:
         """Probes the processes with these tokens, and returns those that neither respond nor end."""

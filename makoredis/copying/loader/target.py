@@ -5,6 +5,7 @@
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, TypeVar, cast
 
 from makoredis.client.cluster import REFUSALS, TRANSIENT_IF_REPEATABLE, ClusterClient, attempts, retried
@@ -21,6 +22,7 @@ from makoredis.client.wire import (
     error_text,
     plain,
 )
+from makoredis.server.state.takeovers import OUTDATED_TOKEN
 from resp.replies import Error, Reply
 
 PATIENCE_SECONDS = 30.0
@@ -30,6 +32,14 @@ APPENDS = {b"RPUSH": b"LLEN", b"XADD": b"XLEN"}
 Request = tuple[int, Words]
 """A command with the number of its database."""
 T = TypeVar("T")
+
+
+class Fenced(Failed):
+    """The target no longer has this process's token, so it refuses this process's writes."""
+
+    def __init__(self, place: str, kind: str) -> None:
+        causes = "another process has repeated, replaced or abandoned it, or the target has lost its data"
+        super().__init__(f"{place} no longer has this {kind}: {causes}")
 
 
 class Target:
@@ -44,6 +54,7 @@ class Target:
         """It rises with each repeated batch, and with each connection but the first."""
         self._patience_seconds = patience_seconds
         self._loads, self._fences = loads, False
+        self._token, self._kind = b"", ""
         self._greeting: Words = (b"MAKO", b"RESTORE", b"OVERCOMMIT")
         self._client = ClusterClient(address, greet=self._greet)
         try:
@@ -58,6 +69,31 @@ class Target:
             if self.facts.get("unlogged_process") not in (None, 0, facts.get("unlogged_process")):
                 raise Failed(f"{self.address.place} has restarted, and its durability may have cost it writes")
             self.facts = facts
+        self._show_token(wire)
+
+    @property
+    def checks_tokens(self) -> bool:
+        """Returns False for a node of 0.10.0."""
+        return "checks_tokens" in self.facts
+
+    def attach(self, token: bytes, kind: str) -> None:
+        """Makes all later writes depend on the token of a copy's record. Raises: Fenced, Refused."""
+        self._token, self._kind = token, kind
+        self.repeatable(self._show_token)
+
+    def detach(self) -> None:
+        """Goes on without a token, which the server requires before that token's record is removed."""
+        self._token = b""
+        self.close()
+
+    def _show_token(self, wire: Wire) -> None:
+        if not self._token or not self.checks_tokens:
+            return
+        attach = partial(wire.ask, b"MAKO", b"RESTORE", b"ATTACH", self._token)
+        try:
+            retried(attach, self._patience_seconds, lambda error: error.code in TRANSIENT_IF_REPEATABLE)
+        except Refused as error:
+            raise (Fenced(self.address.place, self._kind) if str(error) == OUTDATED_TOKEN else error) from None
 
     def log_in(self, address: Address) -> None:
         """Uses another login from the next request on."""
@@ -127,7 +163,12 @@ class Target:
             return replies
 
         self._exchange([(db, (b"PING",))])
-        return self._client.once(send)
+        try:
+            return self._client.once(send)
+        except Refused:
+            with suppress(Refused):
+                self.wire()  # it raises Fenced if that is why the server has closed the connection
+            raise
 
     def repeatable(self, work: Callable[[Wire], T]) -> T:
         """Does some work on the connection, and repeats all of it if it meets a failover. Raises: Refused."""

@@ -63,6 +63,7 @@ def mako_restore(server: "Server", session: Session, *options: bytes) -> Reply:
     facts[b"takes_blocks"] = route is not None and server.acl.permits(session.user, route.row, [b"MAKO.LOAD"])
     facts[b"may_count_keys"] = server.acl.permits(session.user, TABLE["DBSIZE"], [b"DBSIZE"])
     facts[b"marks_copies"] = True  # the tools of 0.10.0 read it
+    facts[b"checks_tokens"] = True
     is_unsynced = server.node.durability is Durability.INTERVAL and not server.node.is_replicated
     process = server.node.incarnation if is_unsynced or server.node.durability is Durability.MEMORY else 0
     return Map([(name, int(value)) for name, value in (*facts.items(), (b"unlogged_process", process))])

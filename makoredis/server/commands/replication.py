@@ -22,7 +22,7 @@ from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import Wait
 from makoredis.server.state.standby import NOT_PROMOTED, STANDBY
-from makoredis.server.state.takeovers import LOADS, LOADS_MAX, TAKEOVER, TAKEOVERS, Takeover, copies_of
+from makoredis.server.state.takeovers import LOADS, LOADS_MAX, OUTDATED_TOKEN, TAKEOVER, TAKEOVERS, Takeover, copies_of
 from makoredis.server.transfer.full_copy import COPIES_MAX, FullCopies, FullCopy
 from makoredis.server.transfer.standby import FENCED, Role, consumer_of, decode_mark
 from makoredis.storage.disk import Durability
@@ -35,7 +35,7 @@ _HOW = "makoredis replicates by consensus; add a node with `makoredis --join HOS
 LISTED_MAX = 20
 """MAKO VERIFY lists this many keys that differ, and as many that are damaged."""
 NAME_BYTES_MAX = 64
-"""The name of a comparison is at most this long."""
+"""The name of a comparison, or the token of a load, is at most this long."""
 
 
 @session_command("WAIT", "Blocks until the asynchronous replication of all preceding write commands is completed.")
@@ -142,8 +142,7 @@ def mako_standby(server: "Server", session: Session, action: bytes, *words: byte
         facts = min(server.usable_databases(), DATABASES_MAX), node.levels.active, node.settings.id, members
         return wire_encode(Role(server.standby.mark, ids, *facts, server.standby.recoveries()))
     if form == (b"ATTACH", 1):
-        server.standby.attach(session, words[0])
-        return OK
+        return _attach(server, session, words[0], for_standby=True)
     if form == (b"FORGET", 1):  # the source may have been this cluster's standby
         return int(server.archives.forget(consumer_of(server.standby.checked_mark(words[0]).history)))
     if form == (b"SET", 2):
@@ -151,6 +150,14 @@ def mako_standby(server: "Server", session: Session, action: bytes, *words: byte
     if form in ((b"TAKEOVERS", 0), (b"SETTAKEOVERS", 2)):
         return _set_takeovers(server, session, *words) if words else server.settings.local.takeovers()
     raise ClientError("ERR syntax error: MAKO STANDBY GET | SET token mark | ATTACH token | FORGET token")
+
+
+def _attach(server: "Server", session: Session, token: bytes, *, for_standby: bool) -> Reply:
+    """Makes a connection the writer of a copy. Only the right to MAKO STANDBY lets a client write to a standby."""
+    if not token or for_standby != (server.standby.mark is not None) or not server.conditions.accepts(token):
+        raise ClientError(FENCED if for_standby else OUTDATED_TOKEN)
+    session.copy_token = token
+    return OK
 
 
 def _set_mark(server: "Server", session: Session, token: bytes, encoded: bytes) -> Reply:
@@ -177,30 +184,59 @@ def _set_takeovers(server: "Server", session: Session, expected: bytes, encoded:
     except msgspec.DecodeError, UnicodeDecodeError:
         raise ClientError("ERR invalid takeover records") from None
     if expected != server.settings.local.takeovers():
-        return None
+        return server.settings.replicate(session, "MAKO|STANDBY", [], None)
     return _compare_and_set(server, session, "MAKO|STANDBY", TAKEOVERS, expected, encoded)
 
 
 def mark_load(server: "Server", session: Session, action: bytes, *words: bytes) -> Reply:
-    """MAKO RESTORE BEGIN, END and ABANDON change the records of loads. The reply is nil if nothing was to change."""
-    form = action.upper(), len(words)
-    name = tuple(" ".join(each.decode(errors="replace").split())[:255] for each in words[:2])
-    is_begin = form == (b"BEGIN", 3) and words[2] in (b"0", b"1")
-    if form != (b"ABANDON", 0) and not ((is_begin or form == (b"END", 2)) and name[0] in LOADS):
-        raise SYNTAX_ERROR
-    present = server.settings.local.takeovers()
+    """MAKO RESTORE BEGIN, END and ABANDON change the records of loads. The reply is nil if nothing was to change.
+
+    Even that reply waits for the leaders, because an earlier attempt may have replaced a token and timed out.
+    """
+    form, present = (action.upper(), len(words)), server.settings.local.takeovers()
+    if form == (b"ATTACH", 1):
+        return _attach(server, session, words[0], for_standby=False)
     records = copies_of(present)
-    meant = [each for each in records if each.kind != TAKEOVER and name in ((), (each.kind, each.source))]
-    new = [each for each in records if each not in meant]
-    if is_begin:
-        if len(new) >= LOADS_MAX:
-            raise ClientError("ERR there are too many unfinished copies; see `makoctl health`")
-        hides_keys = words[2] == b"1" or any(each.hides_keys for each in meant)
-        own = Takeover(b"", name[1], "", b"", None, kind=name[0], hides_keys=hides_keys)
-        new = records if own in records else [*new, own]
+    if form in ((b"BEGIN", 3), (b"BEGIN", 5), (b"BEGIN", 6)):
+        new = _with_load(records, *words)
+    elif form == (b"END", 1) and words[0]:
+        new = [each for each in records if each.kind == TAKEOVER or each.token != words[0]]
+    elif form == (b"END", 2):  # the tools of 0.10.0 have no token
+        own = _load_record(words[0], words[1])
+        new = [each for each in records if not _is_repeated_by(each, own)]
+    elif form == (b"ABANDON", 0):
+        new = [each for each in records if each.kind == TAKEOVER]
+    else:
+        raise SYNTAX_ERROR
     if new == records:
-        return None
+        return server.settings.replicate(session, "MAKO|RESTORE", [], None)
     return _compare_and_set(server, session, "MAKO|RESTORE", TAKEOVERS, present, wire_encode(new) if new else b"")
+
+
+def _load_record(kind: bytes, source: bytes, identity: bytes = b"", token: bytes = b"") -> Takeover:
+    """Returns a load's record, with texts that fit into a line of health. Raises: ClientError."""
+    name, *texts = (" ".join(each.decode(errors="replace").split())[:255] for each in (kind, source, identity))
+    if name not in LOADS or len(token) > NAME_BYTES_MAX:
+        raise SYNTAX_ERROR
+    return Takeover(token, texts[0], texts[1], b"", None, kind=name)
+
+
+def _is_repeated_by(earlier: Takeover, load: Takeover) -> bool:
+    """Returns whether a load writes all keys of an earlier one. A record of 0.10.0 has only its file's name."""
+    is_same = earlier.history == load.history if earlier.history else earlier.source == load.source
+    return earlier.kind == load.kind and is_same
+
+
+def _with_load(records: list[Takeover], kind: bytes, source: bytes, hides: bytes, *words: bytes) -> list[Takeover]:
+    """Adds a load's record in place of the loads that it repeats, or with ALL of every load. Raises: ClientError."""
+    own, replaces_all = _load_record(kind, source, *words[:2]), len(words) > 2
+    if hides not in (b"0", b"1") or (replaces_all and words[2].upper() != b"ALL"):
+        raise SYNTAX_ERROR
+    own = changed(own, hides_keys=hides == b"1" or any(each.hides_keys for each in records))
+    others = [each for each in records if each.kind == TAKEOVER or not (replaces_all or _is_repeated_by(each, own))]
+    if len(others) >= LOADS_MAX:
+        raise ClientError("ERR there are too many unfinished copies; see `makoctl health`")
+    return records if own in records else [*others, own]
 
 
 def _compare_and_set(

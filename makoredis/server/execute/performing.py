@@ -231,8 +231,6 @@ class Performer:
         return Voted(replies, request.nanos, awaited)
 
     def _run_on_definitions(self, access: Access, operation: RunOnDefinitions) -> Result:
-        if operation.token and operation.token != self.conditions.standby.token:
-            raise ClientError("TRYAGAIN the standby's writer has changed")
         [request] = requests_in(self.scripting, operation.batch)
         _check_known(request)
         execution = self._begin(access, request)

@@ -40,9 +40,7 @@ class Metadata:
             end = partial(self.requests.end, session)
             self._await_propagation(session, end, reply, is_change=request.is_write and not is_refused)
 
-        role = self.scripting.conditions.standby
-        token = role.token if session.id in role.writers else b""
-        operation = RunOnDefinitions(message_of(self.scripting, [session.request]), self.node.shards.node, token)
+        operation = RunOnDefinitions(message_of(self.scripting, [session.request]), self.node.shards.node)
         part = Part(wire_encode(operation), lock_on_all(is_exclusive=True))
         self.requests.ask(session, METADATA, part, answered, nothing)
 

@@ -25,6 +25,8 @@ class Session(Client):
 
     def __init__(self, id: int, connection: Connection, address: str, laddress: str, port: Port) -> None:
         super().__init__(id, address, laddress, port, isinstance(connection.sock, TlsSocket))
+        self.copy_token = b""
+        """This is the token of the inbound copy that the client writes; empty for any other client."""
         self.connection = connection
         self.wait = WaitEntry()
         self.unfenced: dict[int, bool] = {}

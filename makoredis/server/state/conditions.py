@@ -22,8 +22,8 @@ from makoredis.server.sessions.session import Session
 from makoredis.server.state.monitors import Monitors
 from makoredis.server.state.oversize import Oversize
 from makoredis.server.state.reply_limit import ReplyLimit
-from makoredis.server.state.standby import StandbyRole
-from makoredis.server.state.takeovers import Takeover, copies_of, problem_of
+from makoredis.server.state.standby import READ_ONLY, StandbyRole
+from makoredis.server.state.takeovers import OUTDATED_TOKEN, Takeover, copies_of, problem_of
 from makoredis.server.state.topology import live_peers
 from makoredis.server.turn.clock import TurnClock
 
@@ -118,6 +118,20 @@ class Conditions:
         """Returns the record of an unfinished copy that hides the keys."""
         return self.standby_copy() or self._hiding
 
+    def accepts(self, token: bytes) -> bool:
+        """Returns whether the writer of an inbound copy has a current fencing token.
+
+        Tokens are part of the authority version (docs/adr/0278). So the leaders refuse a write that a node has
+        admitted under a token which has been replaced since. A standby's list has the records of its source.
+        """
+        if self.config.data.is_standby:
+            return token == self.standby.token
+        return any(each.token == token for each in self._copies)
+
+    def is_fenced(self, session: Session) -> bool:
+        """Returns whether a client writes a copy under an outdated token."""
+        return len(session.copy_token) > 0 and not self.accepts(session.copy_token)
+
     def recoveries(self) -> int:
         """Returns how often the cluster has gone on without a majority."""
         return max([0, *self.node.identity.lost().values()])
@@ -145,10 +159,13 @@ class Conditions:
         lack = self.node.identity.refusal
         if lack is not None and route.row.group != "connection" and not route.name.startswith(_WITHOUT_DATA):
             return ClientError(lack)
-        refusal = self.standby.refusal(session, route) if self.config.data.is_standby else None
+        if len(session.copy_token) > 0:
+            return None if self.accepts(session.copy_token) else ClientError(OUTDATED_TOKEN)
+        if self.config.data.is_standby and route.is_write:
+            return READ_ONLY
         hiding = self.hiding_copy()
-        if refusal is not None or hiding is None or session.tool >= Tool.RESTORE or session.id in self.standby.writers:
-            return refusal
+        if hiding is None or session.tool >= Tool.RESTORE:
+            return None
         shows_keys = route.name in _SENDING_KEYS or (route.is_on_keys() and route.name not in _SHOWING_NO_KEY)
         return ClientError(f"LOADING {problem_of(hiding)}") if shows_keys else None
 

@@ -3,8 +3,6 @@
 from typing import Final
 
 from makoredis.base.errors import ClientError
-from makoredis.server.lookup.routes import Route
-from makoredis.server.sessions.session import Session
 from makoredis.server.state.takeovers import Takeover
 
 STANDBY: Final = b"standby"
@@ -14,6 +12,8 @@ NOT_PROMOTED: Final = ClientError("ERR this is a standby; use `makoctl switchove
 
 
 class StandbyRole:
+    """This is what a node knows of its cluster's role as a standby."""
+
     def __init__(self) -> None:
         self.copy: Takeover | None = None
         """This record applies while the standby's copy is not whole."""
@@ -22,9 +22,4 @@ class StandbyRole:
         self.lacks_position = False
         """A salvage, `--alone` or `follow` has deleted the position, because the copy has lost data."""
         self.token = b""
-        self.writers: set[int] = set()
-        """The sessions of the one `follow` process."""
-
-    def refusal(self, session: Session, route: Route) -> ClientError | None:
-        """On a standby."""
-        return READ_ONLY if route.is_write and session.id not in self.writers else None
+        """This is the token of the one `follow` process that may write."""

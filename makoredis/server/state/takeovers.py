@@ -1,6 +1,7 @@
 """A cluster records each unfinished restore, import and takeover from Redis in one shared setting (docs/adr/0286).
 
-While it has such a record, its data may be incomplete, and health says so. During a takeover, deadlines may be *held*:
+While it has such a record, its data may be incomplete, and health says so. The record's token fences every earlier
+writer of that copy (`Conditions.accepts`). During a takeover, deadlines may be *held*:
 moved ahead by `SHIFT_MS`, so that only the Redis decides what expires (docs/adr/0220).
 """
 
@@ -16,6 +17,7 @@ TAKEOVER: Final = "takeover"
 LOADS: Final = ("restore", "import")
 STANDBY_COPY: Final = "standby"
 """These are the kinds of a record. A standby's follows from its role, because it changes with the role's token."""
+OUTDATED_TOKEN: Final = "ERR another process has repeated, replaced or abandoned this copy"
 LOADS_MAX: Final = 1000
 """A load is refused while there are this many other records."""
 SHIFT_MS: Final = 50_000_000_000_000
@@ -28,11 +30,11 @@ class Takeover(Wire):
     """Fields are a file format."""
 
     token: bytes
-    """The token is that of the process that has last followed this source."""
+    """Only the process with this token may write the copy. It is empty if none may."""
     source: str
     """This is the source's address, or the name of a load's file."""
     history: str
-    """This is the source's replication id, which its replicas share."""
+    """This identifies the source: a Redis's replication id, or a file's checksum. A load of 0.10.0 has none."""
     slots: bytes
     """This bitmap has the slots of a Redis Cluster's master. It is empty if the source may have any key."""
     kept: list[bytes] | None
@@ -66,7 +68,7 @@ def problem_of(takeover: Takeover) -> str:
         remedy = "unless `makoredis follow` is making one, run that with --replace"
         return f"this standby has no complete copy of {takeover.source}; {remedy}"
     if takeover.kind != TAKEOVER:
-        remedy = "run it again, or keep what was copied with `makoctl each MAKO RESTORE ABANDON`"
+        remedy = "run it again with the same file, or keep what was copied with `makoctl each MAKO RESTORE ABANDON`"
         return f"the {takeover.kind} of {takeover.source} is not finished; if it has stopped, {remedy}"
     state = "has failed:" if takeover.has_failed else "is not finished, and its keys do not expire; if it was killed,"
     remedy = f"run `makoredis follow {takeover.source}` again with --replace, or with --abandon to keep what was copied"

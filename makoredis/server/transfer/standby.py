@@ -105,11 +105,8 @@ class Standby:
     def configure(self, encoded: bytes) -> None:
         """Takes the mark from the shared settings; empty if there is none. `Conditions.refresh` has to follow."""
         mark, role = decode_mark(encoded) if encoded else None, self._conditions.standby
-        if mark is None or self.mark is None or mark.token != self.mark.token:
-            fenced, role.writers, role.token = role.writers, set(), b"" if mark is None else mark.token
-            for id in fenced & self._clients.by_id.keys():
-                self._clients.close_now(self._clients.by_id[id], "it may no longer write to this standby")
-        if mark is not None and self.mark is None:
+        role.token, is_new = b"" if mark is None else mark.token, self.mark is None
+        if mark is not None and is_new:
             for session in list(filter(_may_write_later, self._clients.by_id.values())):
                 self._clients.close_now(session, "this cluster has become a standby")
         if mark != self.mark:
@@ -120,18 +117,12 @@ class Standby:
             role.recoveries_max = -1 if mark.is_copying else mark.recoveries
         if mark is None or not self._expects_position():
             role.lacks_position = False
-        elif not self._node.is_replicated:
+        elif is_new or not self._node.is_replicated:  # a starting node hides the keys until it has seen a position
             role.lacks_position = self._local_position(mark) is None
         self._conditions.config.data.is_standby = mark is not None
 
     def _expects_position(self) -> bool:
         return self.mark is not None and not self.mark.is_copying and self._conditions.standby.copy is not None
-
-    def attach(self, session: Session, token: bytes) -> None:
-        """Lets a session write. Raises: ClientError."""
-        self.checked_mark(token)
-        role = self._conditions.standby
-        role.writers = {session.id, *(role.writers & self._clients.by_id.keys())}
 
     def checked_mark(self, token: bytes) -> Mark:
         """Raises: ClientError unless the mark has this token."""

@@ -84,7 +84,14 @@ def test_an_interrupted_import_is_marked_until_it_is_abandoned(tmp_path, new_ser
         assert server.client(db=3).get("live") == b"1"
     ctl("-p", server.port, "each", "MAKO", "RESTORE", "ABANDON")
     assert server.client().exists("hash") and "import" not in reasons(server)
-    for words in ("BEGIN takeover a 1", "BEGIN import a 2", "END import", "ABANDON all", "OVERCOMMIT now"):
+    for words in (
+        "BEGIN takeover a 1",
+        "BEGIN import a 2",
+        "END",
+        "BEGIN import a 1 sum token NONE",
+        "ABANDON all",
+        "OVERCOMMIT now",
+    ):
         with pytest.raises(redis.ResponseError, match="syntax"):
             server.client().execute_command("MAKO", "RESTORE", *words.split())
 

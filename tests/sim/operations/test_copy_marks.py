@@ -1,16 +1,15 @@
 """The mark of an unfinished copy hides the keys from every client, and can be removed."""
 
-from types import SimpleNamespace
-
 import pytest
 import redis
 
 import makoredis
 from makoredis.base.record import wire_encode
-from makoredis.copying.loader.copy_mark import CopyMark
 from makoredis.server.state.takeovers import Takeover
 from makoredis.server.transfer.standby import Mark
-from tests.sim.cluster.world import World
+from makoredis.txn.shard.floor import Floor
+from tests.sim.cluster.metadata.test_authority import LAG_MS, change, led_by_one, set_mark
+from tests.sim.cluster.world import MS, World, replies, requests
 
 
 @pytest.mark.parametrize("by_tool", [False, True])
@@ -21,10 +20,8 @@ def test_a_mark_that_a_standby_has_copied_can_be_removed(by_tool):
     world.run(500)
     assert "LOADING the restore of monday.backup" in str(world.ask(2, "GET key"))
     if by_tool:
-        facts = world.ask(2, "MAKO RESTORE")
-        target = SimpleNamespace(facts=dict(zip(facts[::2], facts[1::2])))
-        target.ask = lambda *words: world.ask(2, [word.decode() for word in words])
-        CopyMark(target, "restore", "tuesday.backup").clear(ends_others=True)
+        assert world.ask(2, "MAKO RESTORE BEGIN restore tuesday.backup 1 checksum token ALL") == "OK"
+        assert world.ask(2, "MAKO RESTORE END token") == "OK"
     else:
         assert world.ask(2, "MAKO RESTORE ABANDON") == "OK"
     assert world.ask(3, "GET key") is None
@@ -47,3 +44,50 @@ def test_an_embedded_standby_treats_its_program_as_any_client():
             db.get(b"key")
         with pytest.raises(redis.ReadOnlyError):
             db.redis().set("key", 1)
+
+
+def give_token(world, kind, old, new):
+    """Gives a copy's record a token, and returns the command with which its writer shows that."""
+    if kind == "standby":
+        set_mark(world, old.encode(), new.encode())
+        return f"MAKO STANDBY ATTACH {new}"
+    if kind == "takeover":
+        lists = [
+            wire_encode([Takeover(each.encode(), "redis:1", "id", b"", None)]) if each else b"" for each in (old, new)
+        ]
+        client = world.send(1)
+        client.say([b"MAKO", b"STANDBY", b"SETTAKEOVERS", *lists])
+        world.until(lambda: replies(client))
+    else:
+        change(world, f"MAKO RESTORE BEGIN {kind} file 0 checksum {new}")
+    return f"MAKO RESTORE ATTACH {new}"
+
+
+@pytest.mark.parametrize("is_mutated", [False, True])
+@pytest.mark.parametrize("shards", [1, 3])
+@pytest.mark.parametrize("kind", ["restore", "import", "takeover", "standby"])
+def test_the_leaders_refuse_what_a_lagging_node_has_admitted_under_an_old_token(monkeypatch, kind, shards, is_mutated):
+    if is_mutated:
+        monkeypatch.setattr(Floor, "refuses", lambda self, version: False)
+    world = led_by_one(shards)
+    attach = give_token(world, kind, "", "first")
+    writers = [world.send(3, attach) for _ in range(2)]
+    world.run(300)
+    world.slow[3, 1] = LAG_MS * MS
+    for writer, text in zip(writers, ("SET a old", "MSET a old b old")):
+        assert replies(writer) == ["OK"]
+        writer.say(*requests(text))
+    world.run(10)
+    change(world, give_token(world, kind, "first", "second"), "MSET a new b new")
+    world.run(3 * LAG_MS)
+    assert (world.ask(1, "MGET a b") == ["new", "new"]) != is_mutated
+
+
+def test_a_starting_standby_hides_its_keys_until_it_has_seen_its_position():
+    world = led_by_one()
+    mark = Mark(b"token", "source:1", "history", "consumer", 0, is_copying=False, recoveries=0)
+    world.send(1).say([b"MAKO", b"STANDBY", b"SET", b"", wire_encode(mark)])
+    standby = world.node(2).server.standby
+    standby.tick = lambda: None  # it has not read the position yet
+    world.until(lambda: standby.mark is not None)
+    assert "no complete copy" in str(world.ask(2, "LLEN list"))
