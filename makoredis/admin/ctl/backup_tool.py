@@ -15,13 +15,21 @@ from makoredis.client.cluster import ClusterClient, retried
 from makoredis.client.node_client import await_node, seconds_left
 from makoredis.client.wire import Address, Failed, Outcome, Refused, Wire, is_disconnect
 from makoredis.cluster.checkpoints.backup import BackupHead
-from makoredis.copying.loader.backup_file import BackupFile, NotABackup, damaged_texts, left_out_text
+from makoredis.copying.loader.backup_file import (
+    BackupFile,
+    NotABackup,
+    check_whole,
+    damaged_texts,
+    lacking_texts,
+    left_out_text,
+)
 from makoredis.copying.loader.copy_mark import checksum
 from makoredis.copying.loader.download import PIECE_SECONDS_MIN, begin_backup, download
 from makoredis.copying.loader.load import ending_with
 from makoredis.copying.loader.restore import NOTHING_RESTORED, Restore, Wanted, outcome_text
 from makoredis.copying.loader.target import Request
 from makoredis.copying.new_file import written_beside
+from makoredis.server.state.takeovers import records_in
 
 # -- backup
 
@@ -50,6 +58,7 @@ def save(address: Address, path: Path, seconds: float, *, awaits_node: bool = Fa
             wire.set_timeout(max(seconds, PIECE_SECONDS_MIN))
             download(wire, file)
             checked = BackupFile(file)
+            check_whole(records_in(checked.head.settings))
         with suppress(Refused):  # the node only records the time, and the file is complete
             wire.ask(b"MAKO", b"BACKUP", b"END")
     except NotABackup as error:
@@ -69,7 +78,7 @@ def check(path: Path) -> Outcome:
     with path.open("rb") as file, _reading(path):
         backup = BackupFile(file)
         head, keys = backup.head, sum(space.key_count() for space in backup.pieces())
-    left_out = damaged_texts(backup.damaged)
+    left_out = lacking_texts(records_in(head.settings)) + damaged_texts(backup.damaged)
     text = f"{path}: {_described(head)}, {keys:,} keys{left_out_text(left_out) or ', is intact'}"
     return {"file": str(path), "keys": keys, "left_out": left_out, **_facts(head), "text": text}
 

@@ -46,14 +46,21 @@ from makoredis.copying.feed.position import Logs, logs_text, parse_position, pos
 from makoredis.copying.feed.timeline import Item, Timeline
 from makoredis.copying.feed.translation import INTERNAL_KEYS, NotPublished, Wanted, commands_of, in_databases, steps_of
 from makoredis.copying.loader import bulk
-from makoredis.copying.loader.backup_file import BackupFile, NotABackup, incomplete_text
+from makoredis.copying.loader.backup_file import (
+    BackupFile,
+    NotABackup,
+    as_file,
+    check_whole,
+    incomplete_text,
+    read_backup,
+)
 from makoredis.copying.loader.replay import Piece
 from makoredis.copying.spool import temporary_file
 from makoredis.data.effects import Effect
 from makoredis.data.keyspace import Keyspace
 from makoredis.server.settings.model import DEFAULT_USER, Entries, decode_settings
 from makoredis.server.settings.replication import KEY as SETTINGS_KEY
-from makoredis.server.state.takeovers import TAKEOVERS, takeovers_of
+from makoredis.server.state.takeovers import TAKEOVERS, Takeover, copies_of, records_in, takeovers_of
 from makoredis.server.transfer.archives import OTHER_HISTORY, HoldRequest
 
 ROUND_SECONDS = 0.04
@@ -257,6 +264,20 @@ class Feed:
                 if isinstance(logged := space.by_id[0].get(SETTINGS_KEY), bytes):
                     self._note_settings(decode_settings(logged).entries)
         return self.takeovers != before
+
+    def copies(self) -> list[Takeover]:
+        """Returns the source's records of unfinished copies at `position`, as far as the feed has met them."""
+        return copies_of(self.takeovers or b"")
+
+    def check_source(self) -> None:
+        """Raises HalfCopy if a snapshot would be refused. It reads only the head of a backup."""
+        for address in self.members():
+            with suppress(Refused, NotABackup), closing(Wire(address, REPLY_SECONDS)) as wire:
+                self.check_member(wire)
+                wire.ask(b"MAKO", b"BACKUP", b"BEGIN")
+                head, _ = read_backup(as_file(iter([cast(bytes, wire.ask(b"MAKO", b"BACKUP", b"READ"))])))
+                check_whole(records_in(head.settings))
+                return
 
     def _note_settings(self, settings: Entries) -> None:
         self.default_user = settings.get(DEFAULT_USER)
@@ -466,6 +487,8 @@ class Feed:
             definitions = backup.definitions()
             self._note_settings(backup.head.settings)
             self._skip_to(backup.ts, definitions)
+            if not self._subscription.has_takeovers:  # a standby carries the records
+                check_whole(records_in(backup.head.settings) + self.copies())
             yield Snapshot(
                 definitions,
                 lambda: _whole(backup, backup.pieces(), self._wanted),

@@ -27,6 +27,7 @@ from makoredis.client.wire import Address, Failed, Refused, TlsFiles
 from makoredis.copying.archive.archive import Stopped, report
 from makoredis.copying.feed.feed import TEMPORARY_US, DamagedKeys, Feed, OtherCluster, Subscription, Unreachable
 from makoredis.copying.feed.replica_forms import ReplicaForms, Unsupported
+from makoredis.copying.loader.backup_file import HalfCopy, check_whole
 from makoredis.version import VERSION
 from resp.parser import RequestParser
 
@@ -153,6 +154,9 @@ class _Master:
             reason = f"{self._place} now belongs to another cluster, and the replica may have the only copy"
             remedy = "restart this command with a node of the cluster that it is to serve"
             report("warning", f"replica {link.name} gets no data: {reason}; {remedy}")
+            await trio.sleep(REFUSAL_SECONDS)
+        except* HalfCopy as group:
+            report("warning", f"replica {link.name} keeps its data, and gets none: {_text(group)}")
             await trio.sleep(REFUSAL_SECONDS)
         except* DamagedKeys as group:
             report("warning", f"replica {link.name} gets no data: {_text(group)}")
@@ -292,6 +296,7 @@ class _Master:
         history.feed.fall_back_on(self._last_feed)
         # An older Redis forgets its replication id when it reads FULLRESYNC, so the cluster is checked before.
         await _with_keepalives(link, history.feed, history.feed.check_cluster)
+        await _with_keepalives(link, history.feed, history.feed.check_source)
         await link.send(b"+FULLRESYNC %b 0\r\n" % history.id.encode())
         with TemporaryFile() as file:
             await _with_keepalives(link, history.feed, partial(write, file))
@@ -323,7 +328,9 @@ class _Master:
     async def _send_changes(self, link: _Link, history: _History) -> None:
         def poll() -> bytes:
             with suppress(Unreachable):
-                return history.forms.encoded(history.feed.poll())
+                changes = history.feed.poll()
+                check_whole(history.feed.copies())  # the record precedes the flush of a restore
+                return history.forms.encoded(changes)
             return b""
 
         await link.send(bytes(history.backlog))

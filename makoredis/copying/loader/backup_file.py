@@ -14,7 +14,7 @@ import msgspec
 
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import wire_decoder
-from makoredis.client.wire import shown
+from makoredis.client.wire import Failed, shown
 from makoredis.cluster.checkpoints.backup import FORMAT_VERSION, MAGIC, NUMBER, BackupHead
 from makoredis.cluster.checkpoints.frames import HEADER_BYTES, FrameKind, read_frames
 from makoredis.cluster.topology.shard_set import METADATA
@@ -22,6 +22,7 @@ from makoredis.copying.loader.bulk import Item
 from makoredis.copying.loader.replay import Group0Replay, Piece, Reading, ShardReplay
 from makoredis.copying.spool import Spool
 from makoredis.data.keyspace import Keyspace
+from makoredis.server.state.takeovers import Takeover, half_copy, problem_of
 from makoredis.storage.state import decode_row
 from makoredis.txn.entries import ClosedEpochs, decode_payload
 from makoredis.txn.watermark.tracker import Knowledge
@@ -214,6 +215,25 @@ def read_backup(
             f"this one supports up to level {LEVEL_MAX}"
         )
     return head, frames
+
+
+class HalfCopy(Failed):
+    """The source is the target of an unfinished copy itself, and hides its keys."""
+
+    def __init__(self, problem: str) -> None:
+        super().__init__(f"the source has only part of its keys: {problem}")
+
+
+def check_whole(records: list[Takeover]) -> None:
+    """Raises HalfCopy for a source from which a copy would lack keys, and could replace a whole one."""
+    if (half := half_copy(records)) is not None:
+        raise HalfCopy(problem_of(half))
+
+
+def lacking_texts(records: list[Takeover]) -> list[str]:
+    """Names for a message what a backup of half a copy lacks."""
+    half = half_copy(records)
+    return [] if half is None else [f"the keys that the unfinished {half.kind} of {half.source} had not written"]
 
 
 def damaged_texts(keys: Iterable[tuple[int, bytes]]) -> list[str]:

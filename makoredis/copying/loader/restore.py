@@ -21,7 +21,7 @@ from makoredis.base.record import record
 from makoredis.client.wire import Address, Failed, Refused, Words, database_sizes, shown
 from makoredis.copying import protection
 from makoredis.copying.loader import settings
-from makoredis.copying.loader.backup_file import damaged_texts, left_out_text
+from makoredis.copying.loader.backup_file import damaged_texts, lacking_texts, left_out_text
 from makoredis.copying.loader.bulk import Bulk, Item
 from makoredis.copying.loader.copy_mark import CopyMark, is_empty
 from makoredis.copying.loader.load import Existing, Load, ending_with
@@ -33,7 +33,7 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.search.catalog import definitions as indexes_of
 from makoredis.search.catalog import index_entry
 from makoredis.server.settings.model import DEFAULT_USER, USER, Entries
-from makoredis.server.state.takeovers import TAKEOVERS, copies_of
+from makoredis.server.state.takeovers import TAKEOVERS, records_in
 from makoredis.server.users.user import DEFAULT, user_from
 
 NOTHING_RESTORED = "nothing was restored"
@@ -100,6 +100,8 @@ class Restore:
         self._warnings: list[str] = []
         self._left_out: list[str] = []
         """These definitions were asked for, and cannot be restored."""
+        self._lacking: list[str] = []
+        """This names what a backup of half a copy lacks. Its target stays marked."""
         try:
             self._deleted = self._count_present()
         except BaseException:
@@ -159,7 +161,8 @@ class Restore:
             raise Failed(f"the backup has no key that --match and --db select{hint}")
         else:
             self._before = self._missing_definitions(definitions.catalog)
-        for each in copies_of(b"".join(entries.get(TAKEOVERS) or ())):
+        self._lacking = lacking_texts(records_in(entries))
+        for each in records_in(entries):
             self._warnings.append(f"the backup is from an unfinished {each.kind}, so it may lack keys of {each.source}")
         entries = {key: value for key, value in entries.items() if key != TAKEOVERS}
         own = self._own_parameters(entries, of_files) if self._is_whole else set()
@@ -176,6 +179,9 @@ class Restore:
             del self._settings[key]
             self._warnings.append(f"the backup's {key.decode()} is left out: {reason}")
         self._deleted = self._count_present()  # clients may have written during a long download
+        if self._lacking and (self._deleted or (self._wanted.replaces and self._load.present)):
+            remedy = "restore another backup or moment, or restore this one into an empty target"
+            raise Failed(f"the backup lacks {self._lacking[0]}, so it replaces no data; {remedy}")
 
     def _check_takeovers(self) -> None:
         """A record that stayed would make the next `follow --replace` delete the restored keys as stale."""
@@ -295,7 +301,11 @@ class Restore:
             load.write(requests)
             if self._is_whole:
                 self._check_kept()
-            mark.clear()
+            if self._lacking:
+                keep = "`makoctl each MAKO RESTORE ABANDON` keeps what it has"
+                self._lacking = [f"{self._lacking[0]}, so the target stays marked as unfinished; {keep}"]
+            else:
+                mark.clear()
         with ending_with("all keys were restored"):  # these may refuse writes, or end this connection
             others = {key: value for key, value in self._settings.items() if key not in limits}
             settings.apply(settings.commands_of(others, target), target)
@@ -335,6 +345,7 @@ class Restore:
         """The counts for `--json`, given the backup's damaged keys. Anything in `left_out` makes the status 1."""
         load, wanted = self._load, self._wanted
         planned = load.total - (0 if wanted.replaces else load.present)
+        selected = (each for each in damaged if self._selection.includes(*each))
         keys = planned if wanted.is_dry_run else load.written
         return {
             "keys": keys,
@@ -350,7 +361,7 @@ class Restore:
             "extended": self._selection.extended,
             "dry_run": wanted.is_dry_run,
             "warnings": self._warnings,
-            "left_out": self._left_out + damaged_texts(each for each in damaged if self._selection.includes(*each)),
+            "left_out": self._lacking + self._left_out + damaged_texts(selected),
         }
 
 

@@ -19,7 +19,7 @@ from makoredis.copying.standby.connection import Standby
 from makoredis.copying.standby.users import Users
 from makoredis.copying.standby.writer import Writer
 from makoredis.data.keyspace import Keyspace
-from makoredis.server.state.takeovers import STANDBY_COPY, copies_of
+from makoredis.server.state.takeovers import STANDBY_COPY
 from makoredis.server.transfer.rdb_file import write_file
 from makoredis.server.transfer.standby import Mark
 from makoredis.server.transfer.standby_position import POSITION_KEY
@@ -37,7 +37,7 @@ def copy(feed: Feed, standby: Standby, mark: Mark, users: Users, *, refusal: str
         users.check_protection()
         feed.start(None)
         with feed.snapshot() as snapshot:
-            if any(each.kind == STANDBY_COPY for each in copies_of(feed.takeovers or b"")):
+            if any(each.kind == STANDBY_COPY for each in feed.copies()):
                 raise Failed(f"{mark.source} is a standby without a complete copy")
             load, definitions = Load(target, Existing.FLUSHED), snapshot.definitions
             commands: list[Words] = [

@@ -23,7 +23,7 @@ from makoredis.server.state.monitors import Monitors
 from makoredis.server.state.oversize import Oversize
 from makoredis.server.state.reply_limit import ReplyLimit
 from makoredis.server.state.standby import READ_ONLY, StandbyRole
-from makoredis.server.state.takeovers import OUTDATED_TOKEN, Takeover, copies_of, problem_of
+from makoredis.server.state.takeovers import OUTDATED_TOKEN, Takeover, copies_of, half_copy, problem_of
 from makoredis.server.state.topology import live_peers
 from makoredis.server.turn.clock import TurnClock
 
@@ -100,8 +100,7 @@ class Conditions:
     def note_copies(self, encoded: bytes) -> None:
         """Takes the records of unfinished copies from the shared settings. `refresh` has to follow."""
         self._copies = copies_of(encoded)
-        hiding = [each for each in self._copies if each.hides_keys]
-        self._hiding = hiding[0] if len(hiding) > 0 else None
+        self._hiding = half_copy(self._copies)
 
     def copies(self) -> list[Takeover]:
         """Returns the records of all unfinished restores, imports, takeovers and standby copies."""

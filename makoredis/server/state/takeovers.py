@@ -5,7 +5,7 @@ writer of that copy (`Conditions.accepts`). During a takeover, deadlines may be 
 moved ahead by `SHIFT_MS`, so that only the Redis decides what expires (docs/adr/0220).
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from makoredis.base.record import Wire, wire_decoder
@@ -60,6 +60,16 @@ def copies_of(encoded: bytes) -> list[Takeover]:
 def takeovers_of(encoded: bytes) -> list[Takeover]:
     """Returns only the records of takeovers, whose deadlines may be held."""
     return [each for each in copies_of(encoded) if each.kind == TAKEOVER]
+
+
+def records_in(settings: Mapping[bytes, list[bytes] | None]) -> list[Takeover]:
+    """Returns the records among shared settings, such as those of a backup."""
+    return copies_of(b"".join(settings.get(TAKEOVERS) or ()))
+
+
+def half_copy(records: list[Takeover]) -> Takeover | None:
+    """Returns a record that hides the keys. Nothing is copied out of such data, unless the copy carries the record."""
+    return next((each for each in records if each.hides_keys), None)
 
 
 def problem_of(takeover: Takeover) -> str:

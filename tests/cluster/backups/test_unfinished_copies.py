@@ -189,11 +189,11 @@ def test_the_backups_of_a_standbys_unfinished_copy_say_so(tmp_path, new_server):
         archiver.wait()
         mark = Mark(b"", f"127.0.0.1:{source.port}", "history", "consumer", 15, is_copying=True)
         Standby(Address("127.0.0.1", standby.port, "default", ""), 60).set_mark(mark)
-        ctl("-p", standby.port, "backup", file)
+        assert "no complete copy" in ctl("-p", standby.port, "backup", file, status=1)["error"]
         during = archiver.wait()
         with following(tmp_path, source, standby):
             catch_up(source, standby)
         after = archiver.wait()
-        assert warning in str(ctl("-p", target.port, "restore", file)["warnings"])
-        assert warning in str(archiver.restore(target, during)["warnings"])
+        assert warning in str(archiver.restore(target, during, status=1)["warnings"])
+        check_hidden(target.port)
         assert warning not in str(archiver.restore(target, after)["warnings"])
