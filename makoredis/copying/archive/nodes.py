@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import partial
 from math import inf
 from typing import cast
@@ -172,18 +172,6 @@ def describe(wire: Wire, history: str) -> Description:
     """Of the node at the end of this very connection, which an address may not determine. Raises: Refused."""
     request = HoldRequest(history, "", None, closes_logs=False, level_max=LEVEL_MAX)
     return _decode_description(_request(wire, b"HOLD", wire_encode(request)))
-
-
-def present_history(address: Address, history: str) -> str:
-    """Returns what a history is called by now, if a member that a node names accepts it; otherwise, the same history.
-
-    A standalone node's history changes when it gets peers, and they do not know the old one. No hold is placed.
-    """
-    with suppress(Refused):
-        for member in member_addresses(address):
-            with suppress(Refused), closing(Wire(member, REPLY_SECONDS)) as wire:
-                return describe(wire, history).history
-    return history
 
 
 def _request(wire: Wire, action: bytes, argument: bytes) -> bytes:

@@ -38,7 +38,6 @@ from makoredis.copying.archive.nodes import (
     describe,
     has_all_leaders,
     is_complete,
-    present_history,
 )
 from makoredis.copying.archive.replay import apply_again
 from makoredis.copying.feed.core_types import Command
@@ -60,6 +59,7 @@ from makoredis.data.effects import Effect
 from makoredis.data.keyspace import Keyspace
 from makoredis.server.settings.model import DEFAULT_USER, Entries, decode_settings
 from makoredis.server.settings.replication import KEY as SETTINGS_KEY
+from makoredis.server.state.lineage import id_of
 from makoredis.server.state.takeovers import TAKEOVERS, Takeover, copies_of, records_in, takeovers_of
 from makoredis.server.transfer.archives import OTHER_HISTORY, HoldRequest
 
@@ -176,7 +176,7 @@ class Feed:
         self.default_user: list[bytes] | None = None
         """These are the rules of the source's default user at `position`; None until the feed has met them."""
         self.cluster_ids: set[str] = set()
-        """These are the cluster's present and former ids, as of the last `check_cluster`."""
+        """This is the cluster's lineage, as of the last `check_cluster`."""
         self._report = report
         self._subscription = subscription
         self._name = subscription.consumer or f"~{secrets.token_hex(4)}"
@@ -328,7 +328,7 @@ class Feed:
             raise _other_cluster(self._nodes.seed.failure)
         self._history = next(iter(answers.values())).history
         former_ids = (id for each in answers.values() for id in each.former_ids)
-        self.cluster_ids = {self._history.rpartition("/")[2], *former_ids}
+        self.cluster_ids = {id_of(self._history), *former_ids}
         return self._history
 
     def check_member(self, wire: Wire) -> None:
@@ -440,9 +440,6 @@ class Feed:
     def _ask(self, request: HoldRequest) -> Answers:
         """Empty while the nodes fail in ways that may pass."""
         answers = self._nodes.hold(request, is_patient=not self._trail or self._follower.lacks_entries)
-        if (history := self._present_history(answers)) != request.history:
-            self._history = history
-            return self._ask(changed(request, history=history))
         if answers:
             self._failing_since = inf
             return answers
@@ -456,13 +453,6 @@ class Feed:
             self._failing_since = inf
             raise Unreachable(failures[0])
         return answers
-
-    def _present_history(self, answers: Answers) -> str:
-        """Returns the feed's history, or its successor if a node has refused it because a standalone one has grown."""
-        refusing = [link for link in self._nodes.links.values() if link.failure.startswith(OTHER_HISTORY)]
-        if not refusing:
-            return self._history
-        return next(iter(answers.values())).history if answers else present_history(refusing[0].address, self._history)
 
     def _pause(self, seconds: float) -> None:
         if self.stop.wait(max(0.0, seconds)):

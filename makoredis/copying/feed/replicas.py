@@ -28,6 +28,7 @@ from makoredis.copying.archive.archive import Stopped, report
 from makoredis.copying.feed.feed import TEMPORARY_US, DamagedKeys, Feed, OtherCluster, Subscription, Unreachable
 from makoredis.copying.feed.replica_forms import ReplicaForms, Unsupported
 from makoredis.copying.loader.backup_file import HalfCopy, check_whole
+from makoredis.server.state.lineage import id_of
 from makoredis.version import VERSION
 from resp.parser import RequestParser
 
@@ -116,7 +117,7 @@ class _Master:
     def __init__(
         self, address: Address, options: argparse.Namespace, scope: trio.CancelScope, first: Feed, history: str
     ) -> None:
-        self._id_prefix = _id_prefix(history.rpartition("/")[2])
+        self._id_prefix = _id_prefix(id_of(history))
         self._last_feed = first
         """It tells a new feed which cluster to accept, and the members in case the first address has died."""
         self._place = address.place

@@ -2,14 +2,14 @@
 
 import secrets
 import socket
-from collections.abc import Callable, Iterator
-from contextlib import closing, suppress
-from itertools import chain
+from collections.abc import Callable
+from contextlib import closing
 from typing import Any, cast
 
 from makoredis.base.record import changed, record, wire_decoder, wire_encode
 from makoredis.client.cluster import REFUSALS, AllRefused, ClusterClient, retried
 from makoredis.client.wire import Address, Failed, Refused, Wire, Words
+from makoredis.server.state.lineage import belongs_to
 from makoredis.server.transfer.standby import FENCED, UNKNOWN, Mark, Role, is_recovered
 
 REPLY_SECONDS = 5.0
@@ -42,20 +42,9 @@ class Standby:
         self._token = b""
         self.role = decode_role(self._ask(b"GET"))
 
-    def member_roles(self) -> Iterator[Role]:
-        """Yields the role as each member that responds has it."""
-        self.cluster.find_members()
-        for address in self.cluster.members:
-            with suppress(Refused):
-                with closing(Wire(address, REPLY_SECONDS)) as wire:
-                    reply = cast(bytes, wire.ask(b"MAKO", b"STANDBY", b"GET"))
-                if (role := decode_role(reply)).ids[:1] == self.role.ids[:1]:
-                    yield role
-
     def has_history(self, *histories: str) -> bool:
-        """Returns whether a history is this cluster's. Only the first node knows the one from when it was alone."""
-        roles = chain([self.role], self.member_roles())
-        return any(each.endswith(tuple(role.ids)) for role in roles for each in histories)
+        """Returns whether one of some histories is this cluster's."""
+        return any(belongs_to(each, self.role.ids) for each in histories)
 
     @property
     def mark(self) -> Mark:

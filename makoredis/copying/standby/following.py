@@ -19,7 +19,7 @@ from makoredis.client.progress import Progress
 from makoredis.client.wire import Address, Failed, Refused, Wire, plain
 from makoredis.copying.archive.archive import Stopped, report
 from makoredis.copying.archive.moments import moment_text
-from makoredis.copying.archive.nodes import MEMBERS_SECONDS, present_history
+from makoredis.copying.archive.nodes import MEMBERS_SECONDS
 from makoredis.copying.feed.feed import Feed, Lost, OtherCluster, Subscription, Unreachable
 from makoredis.copying.loader.takeover_records import check_no_takeover
 from makoredis.copying.standby import copying
@@ -28,6 +28,7 @@ from makoredis.copying.standby.connection import REPLY_SECONDS, Fenced, Standby,
 from makoredis.copying.standby.overview import user_lines
 from makoredis.copying.standby.users import Users
 from makoredis.copying.standby.writer import Writer
+from makoredis.server.state.lineage import belongs_to
 from makoredis.server.transfer.archives import OTHER_HISTORY
 from makoredis.server.transfer.standby import Mark, Role, consumer_of
 from resp.replies import Error
@@ -213,8 +214,7 @@ class Following:
         self._feed.close()
         self._feed = self._new_feed()
         history = self._feed.check_cluster()
-        copied = present_history(self._source, history_of(position) or mark.history)
-        if history.rpartition("/")[2] == copied.rpartition("/")[2]:
+        if belongs_to(history_of(position) or mark.history, self._feed.cluster_ids):
             return
         if taken := next(filter(self._leads_to, dict.fromkeys([mark.source, *places])), None):
             raise Failed(
@@ -235,6 +235,10 @@ class Following:
         self._standby.forget_source()
         self._users.update()
         self._users.refuse_exposure()
+        source, standby = self._source, self._standby.seed
+        if source.logs_in and (source.user, source.password) != (standby.user, standby.password):
+            login = f"REDISCLI_AUTH and --source-user {source.user}"
+            report("info", f"`makoctl promote-standby` needs the source's login too; put {login} into your runbook")
         self._is_following, self._feed.patience_seconds = True, inf
         print(f"{text} until Ctrl-C", flush=True)
 
@@ -245,9 +249,9 @@ class Following:
 
     def _copy(self, *, replaces: bool) -> int:
         standby, feed, name = self._standby, self._feed, self._source.place
-        history, ids = feed.check_cluster(), tuple(standby.role.ids)
+        history = feed.check_cluster()
         of_source = _standby_status(self._source)
-        if history.endswith(ids):
+        if standby.has_history(history):
             raise Failed(f"{name} and {standby.seed.place} are the same cluster")
         if of_source is not None and of_source["is_copying"]:
             raise Failed(f"{name} is a standby without a complete copy")

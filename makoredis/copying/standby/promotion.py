@@ -14,6 +14,7 @@ from makoredis.copying.standby.catching_up import history_of
 from makoredis.copying.standby.connection import Standby, decode_role
 from makoredis.copying.standby.overview import user_lines
 from makoredis.copying.standby.writer import Writer
+from makoredis.server.state.lineage import belongs_to
 from makoredis.server.state.takeovers import problem_of
 from makoredis.server.transfer.standby_position import POSITION_KEY, ts_of
 from resp.replies import Error, Reply
@@ -57,13 +58,14 @@ def _check_source_lost(standby: Standby, login: Address) -> None:
         try:
             with suppress(ValueError), closing(Wire(login.at(place), SOURCE_SECONDS)) as wire:
                 role = decode_role(cast(bytes, wire.ask(b"MAKO", b"STANDBY", b"GET")))
-                if role.mark is None and any(each.endswith(tuple(role.ids)) for each in histories):
+                if role.mark is None and any(belongs_to(each, role.ids) for each in histories):
                     wire.ask(b"DBSIZE")
                     raise Failed(f"the standby is not promoted, because its source at {place} takes writes; {remedy}")
         except Refused as error:
             if _is_turned_away(error):
-                unknown = f"{place} responds, and may take writes ({error}; see --source-user and --source-tls)"
-                raise Failed(f"the standby is not promoted, because {unknown}; {remedy}") from None
+                unknown = f"{place} responds, and may take writes ({error})"
+                login_advice = "give its login with REDISCLI_AUTH, --source-user and --source-tls"
+                raise Failed(f"the standby is not promoted, because {unknown}; {login_advice}, or {remedy}") from None
 
 
 def _is_turned_away(error: Refused) -> bool:

@@ -21,6 +21,7 @@ from makoredis.server.request.waits import Waiting
 from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import Wait
+from makoredis.server.state.lineage import lineage_of
 from makoredis.server.state.standby import NOT_PROMOTED, STANDBY
 from makoredis.server.state.takeovers import LOADS, LOADS_MAX, OUTDATED_TOKEN, TAKEOVER, TAKEOVERS, Takeover, copies_of
 from makoredis.server.transfer.full_copy import COPIES_MAX, FullCopies, FullCopy
@@ -137,7 +138,7 @@ def mako_standby(server: "Server", session: Session, action: bytes, *words: byte
     form = action.upper(), len(words)
     if form == (b"GET", 0):
         node = server.node
-        ids = [each for each in (node.identity.cluster_id, node.identity.directory_id) if each]
+        ids = lineage_of(node)
         members = sorted(map(int, node.metadata.core.status().configuration.members()))
         facts = min(server.usable_databases(), DATABASES_MAX), node.levels.active, node.settings.id, members
         return wire_encode(Role(server.standby.mark, ids, *facts, server.standby.recoveries()))

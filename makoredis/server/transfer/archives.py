@@ -26,13 +26,13 @@ from makoredis.cluster.checkpoints.log_retention import KeptLog
 from makoredis.cluster.log.hold import Hold
 from makoredis.cluster.net.messages import Advance, Holds
 from makoredis.cluster.node import Node
-from makoredis.cluster.topology.members import notes_of
 from makoredis.cluster.topology.shard_set import METADATA, ShardSet
 from makoredis.commands.table import TABLE
 from makoredis.consensus.types import EntryKind
 from makoredis.server.acl.control import AccessControl, user_name
 from makoredis.server.sessions.session import Session
 from makoredis.server.settings.readers import without_secrets
+from makoredis.server.state.lineage import belongs_to, lineage_of
 from makoredis.storage.disk import Durability
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import log_key
@@ -366,13 +366,8 @@ class Archives:
         for_feeds = (node.levels.active, self._clock_ts(), known_facts(node.shards.knowledge) * request.wants_facts)
         known = node.shards.slots.set
         later = (wanted_ts, *for_feeds, node.shards.wall_us, self._ahead_ts, self._committed_ts())
-        former_ids = self._former_ids() if request.hold is None else []
+        former_ids = lineage_of(node)[1:] if request.hold is None else []
         return Description(history, node.settings.id, members, known, logs, led, recoveries, *later, former_ids)
-
-    def _former_ids(self) -> list[str]:
-        """Returns the ids of the members' directories, unless `--alone` or a recovery may have dropped writes."""
-        notes = notes_of(self._node.metadata.core.status().configuration)
-        return [] if self._node.identity.lost() else [each.id for each in notes.directories.values()]
 
     def _clock_ts(self) -> int:
         shards = self._node.shards
@@ -468,7 +463,7 @@ class Archives:
         return Entries(payloads, last, records[-1][0], file is not None or last < log.last_index, version)
 
     def _checked_history(self, expected: str) -> str:
-        """A standalone node has no cluster id. Its directory's id counts, also when it has become a member."""
+        """Returns the present history, unless a tool expects that of another cluster. Raises: ClientError."""
         node, identity = self._node, self._node.identity
         if node.durability is Durability.MEMORY:
             raise ClientError("ERR durability 'memory' writes no log to archive; use 'interval' or 'sync'")
@@ -476,7 +471,9 @@ class Archives:
             raise ClientError("TRYAGAIN this node is not a member of a cluster yet")
         name = node.store.identity.cluster
         history = f"{name}/{identity.cluster_id or identity.directory_id}"
-        if expected not in ("", history, f"{name}/{identity.directory_id}"):
+        if expected not in ("", history) and not (
+            expected.startswith(f"{name}/") and belongs_to(expected, lineage_of(node))
+        ):
             raise ClientError(f"{OTHER_HISTORY}: {history}, not {expected}")
         return history
 

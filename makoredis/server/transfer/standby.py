@@ -57,7 +57,7 @@ class Role(Wire):
 
     mark: Mark | None
     ids: list[str]
-    """The cluster's and the directory's. A history ends with one of them."""
+    """This is the cluster's lineage, with its present id first."""
     databases: int
     level: int = 0
     node: int = 0

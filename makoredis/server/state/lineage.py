@@ -1,0 +1,32 @@
+"""A cluster's lineage is every id under which copies may know its data (docs/adr/0110).
+
+A *history* is `NAME/ID`. Archives, feed positions, standbys and Redis replicas store that of their source. A standalone
+node has no cluster id, so its history has its directory's id. When it gets peers, it gets a cluster id too.
+Every member accepts both.
+"""
+
+from collections.abc import Collection
+
+from makoredis.cluster.node import Node
+from makoredis.cluster.topology.members import notes_of
+
+
+def lineage_of(node: Node) -> list[str]:
+    """Returns a node's lineage, with the present id first.
+
+    Any member's directory may be the one from which the cluster has grown. That does not hold after
+    `--alone`, whose survivor may lack writes that a copy of the old cluster has.
+    """
+    identity, notes = node.identity, notes_of(node.metadata.core.state.configuration)
+    directories = [identity.directory_id, *(each.id for each in notes.directories.values() if each.is_recorded)]
+    former = [] if identity.lost() else directories
+    return [*dict.fromkeys([identity.cluster_id or identity.directory_id, *former])]
+
+
+def id_of(history: str) -> str:
+    return history.rpartition("/")[2]
+
+
+def belongs_to(history: str, lineage: Collection[str]) -> bool:
+    """Returns whether a history is that of the cluster with this lineage."""
+    return id_of(history) in lineage
