@@ -8,7 +8,6 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import IO
 
-from makoredis.base.record import wire_encode
 from makoredis.client.wire import Failed
 from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.copying.archive.archive import Archive, report
@@ -23,24 +22,12 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.server.settings.local import restorable
 from makoredis.server.settings.model import Entries, decode_settings
 from makoredis.server.settings.replication import KEY as SETTINGS_KEY
-from makoredis.server.state.standby import STANDBY
-from makoredis.server.state.takeovers import STANDBY_COPY, TAKEOVERS, copies_of
-from makoredis.server.transfer.standby import copy_record, decode_mark
+from makoredis.server.state.takeovers import records_in
+from makoredis.server.transfer.standby import with_copy_record
 from makoredis.txn.entries import ClosedEpochs
 
 FUTURE_US = 60_000_000
 """An archiver of 0.6.0 or earlier records no steps of the clock. A segment that ends this far ahead shows one."""
-
-
-def _with_standby_copy(logged: Entries, before: Entries) -> Entries:
-    """Adds the record of a standby's unfinished copy, as a full backup does. A loss counts until the next copy."""
-    own = []
-    if encoded := b"".join(logged.get(STANDBY) or ()):
-        mark, earlier = decode_mark(encoded), copies_of(b"".join(before.get(TAKEOVERS) or ()))
-        lost = [each for each in earlier if each.kind == STANDBY_COPY and each.has_failed]
-        own = [copy_record(mark)] if mark.is_copying else lost
-    stored = copies_of(b"".join(logged.get(TAKEOVERS) or ()))
-    return logged | {TAKEOVERS: [wire_encode(own + stored)]} if own else logged
 
 
 def apply_again(definitions: Keyspace, effects: Iterable[Effect]) -> None:
@@ -135,7 +122,7 @@ class ArchivedMoment:
             apply_again(space, record.effects)
             if isinstance(logged := space.by_id[0].get(SETTINGS_KEY), bytes):
                 settings = decode_settings(logged)
-                entries = _with_standby_copy(settings.entries, entries)
+                entries = with_copy_record(settings.entries, records_in(entries))
                 now = entries if settings.is_whole else of_files | entries
                 of_files = {key: value for key, value in of_files.items() if now.get(key) == value}
         return space, restorable({key: entries[key] for key in entries if key not in of_files}), restorable(of_files)

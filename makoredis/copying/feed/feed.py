@@ -62,6 +62,7 @@ from makoredis.server.settings.replication import KEY as SETTINGS_KEY
 from makoredis.server.state.lineage import id_of
 from makoredis.server.state.takeovers import TAKEOVERS, Takeover, copies_of, records_in, takeovers_of
 from makoredis.server.transfer.archives import OTHER_HISTORY, HoldRequest
+from makoredis.server.transfer.standby import with_copy_record
 
 ROUND_SECONDS = 0.04
 """A round costs a node about a millisecond, however little it fetches."""
@@ -262,7 +263,7 @@ class Feed:
             if effect.key == SETTINGS_KEY:
                 effect.apply(space := Keyspace(1))
                 if isinstance(logged := space.by_id[0].get(SETTINGS_KEY), bytes):
-                    self._note_settings(decode_settings(logged).entries)
+                    self._note_settings(with_copy_record(decode_settings(logged).entries, self.copies()))
         return self.takeovers != before
 
     def copies(self) -> list[Takeover]:
@@ -283,7 +284,9 @@ class Feed:
         self.default_user = settings.get(DEFAULT_USER)
         before, self.takeovers = self.takeovers, b"".join(settings.get(TAKEOVERS) or ())
         if self.takeovers and not before and not takeovers_of(self.takeovers):
-            self._report("warning", "the source has an unfinished restore or import, so keys may be missing")
+            self._report(
+                "warning", "the source has an unfinished restore, import or standby copy, so keys may be missing"
+            )
         elif takeovers_of(self.takeovers) and not takeovers_of(before or b""):
             late = "until it ends, keys may be missing, and deadlines may be about 1,584 years late"
             self._report("warning", f"the source has an unfinished takeover from Redis; {late}")

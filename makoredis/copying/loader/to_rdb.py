@@ -9,9 +9,9 @@ import time
 from collections.abc import Callable, Iterator
 from typing import IO
 
-from makoredis.copying.loader.backup_file import BackupFile, NotABackup, incomplete_text
+from makoredis.copying.loader.backup_file import BackupFile, HalfCopy, NotABackup, check_whole, incomplete_text
 from makoredis.data.values import Hash, Value
-from makoredis.server.state.takeovers import TAKEOVERS, release, takeovers_of
+from makoredis.server.state.takeovers import TAKEOVERS, records_in, release, takeovers_of
 from makoredis.server.transfer.rdb_file import Key, keys_in_memory, origin_of, write_file
 
 Fit = Callable[[bytes, Value], Value]
@@ -36,8 +36,9 @@ def convert(
     Args:
         show: is told now and then how many keys are written.
         fit: adapts each value to the server that the file is for.
-    Raises: NotABackup, OSError.
+    Raises: HalfCopy, NotABackup, OSError.
     """
+    check_whole(records_in(backup.head.settings))
     keys = ((db, key, fit(key, value), deadline_ms) for db, key, value, deadline_ms in _live_keys(backup, show))
     return write_file(file, backup.definitions(), keys, origin_of(version), compresses=compresses)
 
@@ -64,7 +65,7 @@ def main() -> int:
         backup = BackupFile(sys.stdin.buffer)
         convert(backup, sys.stdout.buffer, sys.argv[1].encode(), compresses="no" not in sys.argv)
         sys.stdout.buffer.flush()
-    except (NotABackup, OSError) as error:
+    except (HalfCopy, NotABackup, OSError) as error:
         print(error.strerror if isinstance(error, OSError) else error, file=sys.stderr)
         return 1
     if backup.damaged:

@@ -49,7 +49,7 @@ class RunOnDefinitions(Wire, tag=21):
     node: int
     """The client's."""
     token: bytes = b""
-    """A standby's writer has shown this token to that node, which may not know of a newer one."""
+    """This field is unused, because the authority floor covers a standby's token."""
 
 
 class Log(Wire, tag=22):

@@ -9,14 +9,16 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from makoredis.base.errors import ClientError, Unreadable
-from makoredis.base.record import Wire, field, wire_decoder
+from makoredis.base.record import Wire, field, wire_decoder, wire_encode
 from makoredis.cluster.node import Node
 from makoredis.server.net.reactor import Reactor
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import Wait
+from makoredis.server.settings.model import Entries
 from makoredis.server.state.conditions import Conditions
-from makoredis.server.state.takeovers import STANDBY_COPY, Takeover
+from makoredis.server.state.standby import STANDBY
+from makoredis.server.state.takeovers import STANDBY_COPY, TAKEOVERS, Takeover, records_in
 from makoredis.server.transfer.standby_position import POSITION_KEY, ts_of
 from resp.decode import ReplyParser
 from resp.encode import encode_command
@@ -79,6 +81,18 @@ def copy_record(mark: Mark) -> Takeover:
     return Takeover(
         b"", mark.source, mark.history, b"", None, has_failed=has_failed, kind=STANDBY_COPY, hides_keys=True
     )
+
+
+def with_copy_record(logged: Entries, before: list[Takeover]) -> Entries:
+    """Adds the record of a standby's unfinished copy to logged settings, as a full backup does.
+
+    A loss is not in the log. It is among the records from `before`, and counts until the next copy.
+    """
+    own = []
+    if encoded := b"".join(logged.get(STANDBY) or ()):
+        lost = [each for each in before if each.kind == STANDBY_COPY and each.has_failed]
+        own = [copy_record(mark)] if (mark := decode_mark(encoded)).is_copying else lost
+    return logged | {TAKEOVERS: [wire_encode(own + records_in(logged))]} if own else logged
 
 
 def consumer_of(history: str) -> str:
