@@ -6,7 +6,9 @@ import subprocess
 from tools.server_command import ROOT
 
 CHART = ROOT / "conf/helm/makoredis"
-_VALUES = "serviceName=redis,selectorLabels.app=makoredis,archive.place=s3://bucket/prod"
+_VALUES = "serviceName=redis,selectorLabels.app=makoredis"
+_ARCHIVE_VALUES = f"{_VALUES},archive.place=s3://bucket/prod"
+"""The archiver's manifest is optional, so that of the nodes expects no archive."""
 _NODES = """\
 # A cluster in Kubernetes, each node with a disk of its own. Build and push the image first (Dockerfile), then put its
 # name, the size of the disks and two secrets below, each from `openssl rand -hex 32`. No pod starts while one is empty.
@@ -55,7 +57,8 @@ MANIFESTS = {
 def manifest(header: str, templates: tuple[str, ...]) -> str:
     """Renders templates, without the lines that only concern Helm."""
     only = [f"--show-only=templates/{name}.yaml" for name in templates]
-    command = ["helm", "template", "makoredis", str(CHART), "--set", _VALUES, *only]
+    values = _ARCHIVE_VALUES if "archive" in templates else _VALUES
+    command = ["helm", "template", "makoredis", str(CHART), "--set", values, *only]
     text = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
     text = re.sub(r'(?m)^# Source: .*\n|^( +# .*\n)? +annotations: \{"makoredis/.*\n|^\n', "", text)
     return header + text

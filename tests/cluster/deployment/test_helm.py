@@ -111,6 +111,12 @@ def test_a_rendering_without_a_server_generates_no_secret():
     assert helm("template", RELEASE, CHART, "--set", EVERYTHING).count("so it generates none") == 3
 
 
+@pytest.mark.parametrize("place", ["", "s3://bucket/prod"])
+def test_the_nodes_expect_the_archive_that_the_chart_runs(place):
+    text = helm("template", RELEASE, CHART, "--set", f"archive.place={place}")
+    assert ("--archive-expected" in text) == bool(place)
+
+
 def test_common_values_reach_their_objects():
     objects = rendered(f"{EVERYTHING},{COMMON}")
     assert all(each["metadata"]["labels"]["team"] == "a" for (kind, _), each in objects.items() if kind != "ConfigMap")

@@ -67,6 +67,10 @@ spec:
             - --sentinel{{ if .Values.tls.enabled }}-tls{{ end }}-port
             - "26379"
             {{- end }}
+            {{- if .Values.archive.place }}
+            - --archive-expected
+            - "yes"
+            {{- end }}
             - --http-port=9380
             - --bind=* -::*
             - --announce-host=$(POD_NAME).{{ $name }}.$(POD_NAMESPACE).svc
