@@ -5,7 +5,7 @@ to be free. A node that dies after it was added joins again under another id, an
 
 With several addresses the node waits until one of them is a member. The node at the first address founds the cluster
 instead, but only when every other address answers that it has no data and is waiting too. Its shards take no write
-until those nodes have their replicas.
+until those nodes have their replicas. If some of them have files of a Redis, the first of those founds the cluster.
 """
 
 import argparse
@@ -28,6 +28,7 @@ from makoredis.base.levels import LEVEL_MAX, LEVEL_MIN
 from makoredis.base.uptime import monotonic
 from makoredis.boot.join.lookout import connect_as_node, login_at
 from makoredis.boot.join.repair import ask_facts, give_up
+from makoredis.boot.setup.first_start import check_no_redis_data, redis_data
 from makoredis.boot.setup.member import (
     LABELS,
     LOOPBACK,
@@ -67,6 +68,8 @@ CHECK_SECONDS = 2.0
 """A restart waits no longer for a member to confirm that it is the same cluster."""
 NOTICE_SECONDS = UNREACHABLE_SECONDS + 1
 """After so long, a node that waits for a single member says what for."""
+_WITH_FILES = "with-redis-files-"
+"""This begins the token of a waiting node that has such files."""
 NEEDS_FACTOR = "--workers: the cluster has no replication_factor, so every worker would hold every shard"
 
 _OBSERVER = "-observer"
@@ -151,6 +154,7 @@ class Joiner:
     def join(self, *, sets_aside: bool) -> Member:
         """Returns the new member. Old data moves once a member has accepted. Raises: ConfigError, Fatal, OSError."""
         self._sets_aside = sets_aside
+        self._token = _WITH_FILES * bool(redis_data(self._config)) + self._token
         if self._directory.exists():
             DataDirectory(self._directory).close()
         # INFO tells other joining nodes that this one has no data either.
@@ -181,18 +185,20 @@ class Joiner:
     def _join_any(self) -> Member:
         started, logged = monotonic(), ""
         while True:
-            tokens, reasons, is_unreachable = [], list[str](), False
+            tokens, hosts, reasons, is_unreachable = list[str](), dict[str, str](), list[str](), False
             for seed in self._seeds:
                 for address in _resolved(seed):
                     try:
                         if not (token := self._token_of(address)):
                             return self._join(address)
                         tokens.append(token)
+                        hosts.setdefault(token, seed[0])
                     except Refused as error:
                         is_unreachable = is_unreachable if reasons else _is_unreachable(error)
                         reasons.append(self._reason(address, error))
-            if not reasons and tokens[0] == self._token and len(set(tokens)) > 1 and len(self._seeds) > 1:
-                return self._found(sum(not token.endswith(_OBSERVER) for token in set(tokens)))
+            first = min(tokens, key=lambda each: not each.startswith(_WITH_FILES), default="")
+            if not reasons and first == self._token and len(set(tokens)) > 1 and len(self._seeds) > 1:
+                return self._found(hosts[first], sum(not token.endswith(_OBSERVER) for token in set(tokens)))
             reason = reasons[0] if reasons else "no address is that of a member"
             if len(self._seeds) == 1:
                 self._check_patience(reason, tokens, monotonic() - started, is_unreachable=is_unreachable)
@@ -240,6 +246,8 @@ class Joiner:
         request = request_of(config, labels_of(self._node), "" if name == FileConfig().cluster else name)
         with closing(self._connect(address, ASK_SECONDS)) as wire:
             offer = _ask(wire, Offer, b"OFFER", *_signed(config, request))
+            if not self._sets_aside:
+                check_no_redis_data(config)
             roster = ask_roster(wire)
             member = self._member(offer, roster, wire.local_host(), address[0])
             _check_level(wire, address)
@@ -308,9 +316,9 @@ class Joiner:
         wait_for_own_name(host, lambda text: console.log("warning", text))
         check_free(host, member.peer_port, "for other nodes", "; pass --peer-port N")
 
-    def _found(self, voters: int) -> Member:
-        """Founds a cluster for this many waiting nodes, of which this one is the first."""
-        member = founder(self._file, self._node, self._seeds[0][0], peer_port_of(self._node, self._config))
+    def _found(self, host: str, voters: int) -> Member:
+        """Founds a cluster for this many waiting nodes, of which this one is at `host`."""
+        member = founder(self._file, self._node, host, peer_port_of(self._node, self._config))
         member.first_voters = voters
         with closing(DataDirectory(self._directory)):
             record_founder(self._directory, member)

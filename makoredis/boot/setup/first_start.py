@@ -32,6 +32,7 @@ from makoredis.server.transfer.redis_files import (
     RedisFiles,
     has_other_data,
     is_known,
+    is_own_dump,
     load_advice,
     marks_of,
     read_known,
@@ -125,6 +126,31 @@ def load_redis_files(config: Config, settings: NodeSettings, progress: Callable[
             console.log("warning", f"{source} is no longer written; to go back to Redis, use {files.dump.name}")
         elif files.has_append_only():
             console.log("warning", f"the append-only file beside {source} is not loaded: appendonly is no")
+
+
+def redis_data(config: Config) -> list[Path]:
+    """Returns the files that a Redis has left for this server, without those of makoredis. Raises: OSError."""
+    if config.redis_directory is None:
+        return []
+    files = RedisFiles(config.redis_directory, config.table)
+    sources = [files.dump] if files.dump.is_file() and not is_own_dump(files.dump) else []
+    if files.has_append_only() and not files.is_marked_outdated():
+        sources.append(files.append_directory if files.append_directory.is_dir() else files.single_append_file)
+    return sources
+
+
+def check_no_redis_data(config: Config) -> None:
+    """Refuses a first join beside Redis's files, because either they or the cluster's data may be meant.
+
+    Raises: NotLoaded, OSError.
+    """
+    if sources := redis_data(config):
+        moves = " && ".join(map(_moving_away, sources))
+        raise NotLoaded(
+            f"--join: the cluster has its own data, so {' and '.join(map(str, sources))} would not be loaded. "
+            f"To join without that, as on the host of a Redis replica, run `{moves}`, "
+            "and start again. `makoredis import` adds its keys to the cluster"
+        )
 
 
 def mark_append_only_file(config: Config, conf: RedisConf) -> None:
