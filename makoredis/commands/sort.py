@@ -7,7 +7,7 @@
 from typing import Any
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import SYNTAX_ERROR, int64
+from makoredis.commands.arguments import SYNTAX_ERROR, each_option, int64
 from makoredis.commands.long_ranges import check_list
 from makoredis.commands.registry import command
 from makoredis.data import events
@@ -68,28 +68,22 @@ def _parse(words: tuple[bytes, ...], may_store: bool) -> _Options:
     start, count = 0, -1
     by = store = None
     gets: list[bytes] = []
-    at = 0
-    while at < len(words):
-        word = words[at].upper()
-        following = len(words) - at - 1
-        if word in (b"ASC", b"DESC"):
-            is_descending = word == b"DESC"
-        elif word == b"ALPHA":
+    counts = {b"ASC": 0, b"DESC": 0, b"ALPHA": 0, b"LIMIT": 2, b"BY": 1, b"GET": 1, b"STORE": 1}
+    for option, values in each_option(words, counts):
+        if option in (b"ASC", b"DESC"):
+            is_descending = option == b"DESC"
+        elif option == b"ALPHA":
             is_alphabetic = True
-        elif word == b"LIMIT" and following >= 2:
-            start, count = int64(words[at + 1]), int64(words[at + 2])
-            at += 2
-        elif following >= 1 and (word in (b"BY", b"GET") or (word == b"STORE" and may_store)):
-            at += 1
-            if word == b"BY":
-                by = words[at] if by is None or b"*" in by else by  # A constant overrides all patterns.
-            elif word == b"GET":
-                gets.append(words[at])
-            else:
-                store = words[at]
+        elif option == b"LIMIT":
+            start, count = int64(values[0]), int64(values[1])
+        elif option == b"BY":
+            by = values[0] if by is None or b"*" in by else by  # A constant overrides all patterns.
+        elif option == b"GET":
+            gets.append(values[0])
+        elif may_store:
+            store = values[0]
         else:
             raise SYNTAX_ERROR
-        at += 1
     return _Options(is_descending, is_alphabetic, start, count, by, gets, store)
 
 

@@ -1,7 +1,7 @@
 """What consumers were handed and have not acknowledged: XACK, XPENDING, XCLAIM and XAUTOCLAIM."""
 
 from makoredis.base.errors import ClientError, printable
-from makoredis.commands.arguments import SYNTAX_ERROR, int64, ranged
+from makoredis.commands.arguments import SYNTAX_ERROR, each_option, int64, ranged
 from makoredis.commands.registry import command
 from makoredis.commands.stream_arguments import (
     entry_reply,
@@ -229,25 +229,23 @@ def _claim_int64(raw: bytes, what: str, name: str = "XCLAIM") -> int:
     return value
 
 
+def _unknown_claim_option(word: bytes) -> ClientError:
+    return ClientError(f"ERR Unrecognized XCLAIM option '{printable(word)}'")
+
+
 def _claim_options(access: Access, words: tuple[bytes, ...]) -> _ClaimOptions:
     """Raises: ClientError when one is malformed or unknown."""
     options = _ClaimOptions()
-    at = 0
-    while at < len(words):
-        option = words[at].upper()
-        has_value = at + 1 < len(words)
+    counts = {b"FORCE": 0, b"JUSTID": 0, b"COUNTREAD": 0, b"IDLE": 1, b"TIME": 1, b"RETRYCOUNT": 1, b"LASTID": 1}
+    for option, values in each_option(words, counts, _unknown_claim_option):
         if option == b"FORCE":
             options.force = True
         elif option == b"JUSTID":
             options.just_ids = True
         elif option == b"COUNTREAD":
             options.counts_read = True
-        elif option in (b"IDLE", b"TIME", b"RETRYCOUNT", b"LASTID") and has_value:
-            at += 1
-            _claim_value(access, options, option.decode(), words[at])
         else:
-            raise ClientError(f"ERR Unrecognized XCLAIM option '{printable(words[at])}'")
-        at += 1
+            _claim_value(access, options, option.decode(), values[0])
     return options
 
 
@@ -288,15 +286,9 @@ def xautoclaim(
 
 def _autoclaim_options(words: tuple[bytes, ...]) -> tuple[int, bool]:
     count, just_ids = _CLAIM_COUNT_DEFAULT, False
-    at = 0
-    while at < len(words):
-        option = words[at].upper()
-        if option == b"COUNT" and at + 1 < len(words):
-            count = ranged(words[at + 1], 1, _CLAIM_COUNT_MAX, _COUNT_NOT_POSITIVE)
-            at += 2
-        elif option == b"JUSTID":
-            just_ids = True
-            at += 1
+    for option, values in each_option(words, {b"COUNT": 1, b"JUSTID": 0}):
+        if option == b"COUNT":
+            count = ranged(values[0], 1, _CLAIM_COUNT_MAX, _COUNT_NOT_POSITIVE)
         else:
-            raise SYNTAX_ERROR
+            just_ids = True
     return count, just_ids
