@@ -25,7 +25,7 @@ from makoredis.data.encoding import decode_apart, encode_packed
 from makoredis.data.keyspace import Cold, Content, Database
 from makoredis.data.resting import page as pages
 from makoredis.data.resting import records
-from makoredis.data.resting.compression import Compressor
+from makoredis.data.resting.compression import GENERATION, Compressor
 from makoredis.data.resting.sums import sums_of
 from makoredis.data.sizes import STRING_BYTES, memory_bytes
 from makoredis.data.slot_table import HASH_BITS, HASH_MAX, position_of
@@ -47,6 +47,9 @@ _pack: Final[Any] = msgspec.msgpack.Encoder().encode
 _unpack: Final[Any] = msgspec.msgpack.Decoder(tuple[list[bytes], bytes, list[bytes], list[int]]).decode
 _unpack_with_pages: Final[Any] = msgspec.msgpack.Decoder(
     tuple[list[bytes], bytes, list[bytes], list[int], bytes, list[int], list[bytes]]
+).decode
+_unpack_dictionary: Final[Any] = msgspec.msgpack.Decoder(
+    tuple[msgspec.Raw, msgspec.Raw, msgspec.Raw, msgspec.Raw, bytes, msgspec.Raw, msgspec.Raw]
 ).decode
 _WITH_PAGES: Final = b"\x97"
 """MessagePack begins an array of seven columns with this byte."""
@@ -102,6 +105,11 @@ def decode(encoded: bytes) -> Block:
     block, resting = _decode_with_pages(encoded)
     sums_of(resting.pages)
     return _with_expanded(block, resting.pages, Compressor(resting.dictionary, only_expands=True))
+
+
+def dictionary_checksum(encoded: bytes) -> int:
+    """Returns the checksum of a stored block's dictionary, or 0 if it has none. Raises: ValueError."""
+    return crc32(_unpacked(_unpack_dictionary, encoded)[4]) if encoded.startswith(_WITH_PAGES) else 0
 
 
 def _decode_with_pages(encoded: bytes) -> tuple[Block, Pages]:
@@ -273,6 +281,7 @@ def encode_stored(database: Database, found: Cut, apart: dict[bytes, None]) -> t
     """Does the same for a run with pages, and encodes the block. Returns it with its number of keys.
 
     Pages are stored without their uses, which would be outdated at a start, and without their forms, as columns are.
+    A dictionary that is being replaced is never stored.
     """
     block, resting, kept = capture(database, found, apart), database.resting, Pages(b"", [], [])
     count, apart_slots = len(block.keys), {slot_of(key) for key in apart}
@@ -281,13 +290,19 @@ def encode_stored(database: Database, found: Cut, apart: dict[bytes, None]) -> t
         page = pages.only(page, 0, HASH_MAX, apart) if start >> HASH_BITS in apart_slots else page
         if page[0] > 0:
             kept.starts.append(start)
-            kept.pages.append(pages.without_history(page, records.FORM_BITS))
+            kept.pages.append(page)
             count += page[0]
     if resting is None or len(kept.pages) == 0:
         return block.encode(), count
-    kept.dictionary = resting.compressor.dictionary if found.is_compressed else b""
+    compressor = resting.compressor
+    is_compressed = found.is_compressed
+    if resting.is_sweeping():
+        kept.pages = [records.recompressed(page, compressor) for page in kept.pages]
+        is_compressed = sums_of(kept.pages).compressed_count > 0
+    kept.dictionary = compressor.dictionary if is_compressed else b""
     if found.size < len(kept.dictionary):  # too few keys to be worth a copy of the dictionary
-        return _with_expanded(block, kept.pages, resting.compressor).encode(), count
+        return _with_expanded(block, kept.pages, compressor).encode(), count
+    kept.pages = [pages.without_history(page, records.FORM_BITS | GENERATION) for page in kept.pages]
     return _pack(
         (block.keys, block.tags, block.bodies, block.deadlines, kept.dictionary, kept.starts, kept.pages)
     ), count
@@ -315,7 +330,11 @@ def load_stored(database: Database, encoded: bytes, config: DataConfig) -> int:
     """
     if encoded.startswith(_WITH_PAGES) and not config.cold_values:
         block, resting = _decode_with_pages(encoded)
-        if not database.load_pages(resting.starts, resting.pages, resting.dictionary, sums_of(resting.pages)):
+        sums, keys = sums_of(resting.pages), database.resting
+        if sums.compressed_count == 0 and keys is not None and len(keys.compressor.dictionary) > 0:
+            resting.pages = [records.recompressed(page, keys.compressor) for page in resting.pages]  # it came later
+            sums = sums_of(resting.pages)
+        if not database.load_pages(resting.starts, resting.pages, resting.dictionary, sums):
             block = decode(encoded)
     else:
         block = decode(encoded)

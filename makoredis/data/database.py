@@ -58,7 +58,7 @@ _NO_DEADLINES: Final = Deadlines()
 """The same as `NO_ENTRIES`."""
 _DATABASE_SLOTS: Final = (
     "_census", "_expires", "_is_counted", "_last_key", "_last_value", "_resting", "_resting_uses", "_schedule",
-    "_size", "_slots", "_tag", "_tag_slot", "cold", "cold_bytes", "cold_count", "cold_size_max", "dictionary",
+    "_size", "_slots", "_tag", "_tag_slot", "cold", "cold_bytes", "cold_count", "cold_size_max",
     "disposal", "hash_deadlines", "id", "listing", "marked", "notes_uses", "order", "tally", "uses",
 )  # fmt: skip
 
@@ -78,8 +78,6 @@ class Database:
         self._resting: RestingKeys | None = None
         """None until `begin_packing`, and again after the last key has gone."""
         self._resting_uses = 0
-        self.dictionary = b""
-        """The one that a checkpoint has kept, for `begin_packing`."""
         self.hash_deadlines = _NO_DEADLINES
         self.order: KeyOrder | None = None
         """The keys in byte order; None until a range is read."""
@@ -584,6 +582,10 @@ class Database:
         """The first slot from `start` on that holds keys; SLOT_COUNT if there is none."""
         return self._slots.first_used(start)
 
+    @property
+    def slots_used(self) -> int:
+        return self._slots.used_count
+
     def slot_size(self, number: int) -> int:
         """Returns how many keys a slot has."""
         return self._slots.size_of(number)
@@ -652,20 +654,20 @@ class Database:
         """Returns by how much packing lowers `counts`, with or without the keys that `cold-values` may drop."""
         resting = self._resting
         counter_bytes = 0 if self.uses.rng is None else 2 * USE_BYTES
-        return 0 if resting is None else resting.saved_bytes(with_droppable, counter_bytes)
+        return 0 if resting is None else resting.saved_bytes(with_droppable, counter_bytes, self._size, self.slots_used)
 
     def begin_packing(self) -> RestingKeys:
         """Has each key that is written wait to rest from now on. `offer_more` does that for the present ones."""
         resting = self._resting
         if resting is None:
-            resting = self._resting = self._slots.resting = RestingKeys(self.dictionary)
+            resting = self._resting = self._slots.resting = RestingKeys()
             self._slots.offer_more(1)  # an empty database is listed at once
             self._report_use()
         return resting
 
     def end_packing(self) -> None:
-        """Drops the dictionary and the samples of a database without keys."""
-        self._resting, self._slots.resting, self.dictionary = None, None, b""
+        """Drops the dictionary of a database without keys."""
+        self._resting = self._slots.resting = None
         self._report_use()
 
     def offer_more(self, count: int) -> bool:

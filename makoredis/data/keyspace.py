@@ -25,6 +25,11 @@ DATABASE_COUNT_DEFAULT: Final = 16
 _OFFERED_KEYS: Final = 1024
 _SMALL_SHARE: Final = 64
 """A database with at most 1/64 of `unpacked-keys` is not packed."""
+_SPARSE_SHARE: Final = 4
+_SLOT_BYTES_MIN: Final = 768
+"""Nor is one with at most 1/4 of them, unless its mean slot takes this much. A slot's pages would cost more than they
+save."""
+_TENDING_STEPS: Final = 32
 
 
 class Keyspace:
@@ -181,8 +186,16 @@ class Keyspace:
     def begin_packing(self) -> None:
         """Has all databases pack their keys, except those that are too small to gain."""
         for id in self._census.used - self._census.packing:
-            if self.by_id[id].size > self.config.unpacked_keys // _SMALL_SHARE:
-                self.by_id[id].begin_packing()
+            database, unpacked = self.by_id[id], self.config.unpacked_keys
+            if database.size > unpacked // _SPARSE_SHARE or (
+                database.size > unpacked // _SMALL_SHARE
+                and sum(database.counts()) >= _SLOT_BYTES_MIN * database.slots_used
+            ):
+                database.begin_packing()
+
+    def dictionary_checksums(self) -> set[int]:
+        """Returns the checksums of the dictionaries in use, and 0, which stands for none."""
+        return {0} | {each.compressor.checksum for db in self.packing() if (each := db.resting) is not None}
 
     def packed(self) -> dict[int, tuple[int, bytes]]:
         """Returns, by stored id, the size and the dictionary of each database that packs keys, for a checkpoint."""
@@ -195,10 +208,8 @@ class Keyspace:
         """Prepares an empty keyspace for the keys of a checkpoint. Many keys go straight into pages."""
         is_large = sum([size for size, _ in packed.values()]) * self.shard_count > self.config.unpacked_keys
         for stored, (_, dictionary) in packed.items():
-            database = self.by_id[self.stored_ids.holder(stored)]
-            database.dictionary = dictionary
-            if is_large:
-                database.begin_packing()
+            if is_large or (self.config.maxmemory_bytes > 0 and len(dictionary) > 0):  # they may fit only with it
+                self.by_id[self.stored_ids.holder(stored)].begin_packing().compressor.takes(dictionary)
 
     def pack_loaded(self) -> bool:
         """Packs keys where no job does: in a start, or a snapshot's installation. Returns whether more are left.
@@ -214,6 +225,10 @@ class Keyspace:
             has_more |= database.offer_more(_OFFERED_KEYS)
             database.rest(database.size, 0, True, config)
             database.rest(database.size, 0, False, config)
+            resting, steps = database.begin_packing(), 0
+            while steps < _TENDING_STEPS and resting.tend():
+                steps += 1
+            has_more |= steps > 0
         return has_more
 
     def key_count(self) -> int:

@@ -146,3 +146,8 @@ def is_large(value: Value) -> bool:
     if isinstance(value, Stream):
         return length_of(value) >= LARGE_LENGTH or sum([len(node.data) for node in value.all_nodes()]) >= LARGE_BYTES
     return False
+
+
+def keys_bytes(count: int, slots_used: int) -> int:
+    """The memory of some keys beside their names. The smallest dict takes 224 bytes, and has room for five keys."""
+    return max(KEY_BYTES * count, STRING_BYTES * count + 224 * slots_used)

@@ -8,7 +8,7 @@ from typing import Final
 
 from makoredis.data.label_index import LabelIndex
 from makoredis.data.resting.sums import Sums
-from makoredis.data.sizes import KEY_BYTES, STRING_BYTES, can_be_cold, is_droppable, memory_bytes
+from makoredis.data.sizes import can_be_cold, is_droppable, keys_bytes, memory_bytes
 from makoredis.data.slot_array import DENSE_FROM
 from makoredis.data.tables import NO_ENTRIES, delete
 from makoredis.data.values import Hash, List, Stream, TimeSeries, Value
@@ -20,11 +20,6 @@ RESIDENT_BYTES_MIN: Final = 64 << 10
 def database_bytes(slots_used: int) -> int:
     """The memory of a used database's tables beside its slots (`SlotArray`)."""
     return 600 + 68 * min(slots_used, DENSE_FROM)
-
-
-def keys_bytes(count: int, slots_used: int) -> int:
-    """The memory of some keys beside their names. The smallest dict takes 224 bytes, and has room for five keys."""
-    return max(KEY_BYTES * count, STRING_BYTES * count + 224 * slots_used)
 
 
 def _has_field_deadlines(value: Value | None) -> bool:

@@ -27,6 +27,8 @@ WORN_SHARE = 2
 """A run is rewritten when the rows written over its block reach its number of keys divided by this."""
 SHORT_WORN_SHARE = 16
 """This replaces it on a full disk, where deleted keys have to return their space."""
+ANY_SHARE = 1 << 32
+"""With this, a single row wears its run. So no block keeps a value that was deleted or overwritten."""
 
 _KEY = struct.Struct(">cIIHQ")
 _HEAD = struct.Struct(">QQII")
@@ -34,6 +36,8 @@ _VALUE = struct.Struct(">QQII")
 """The timestamp, the first position and both counts; the block follows."""
 
 BlockRow = tuple[int, Slot, bytes, Index, None, int, bytes]
+Dictionaries = dict[tuple[int, int], int]
+"""Maps a block's database and last position to the checksum of its dictionary."""
 _END: BlockRow = (1 << 16, Slot(0), b"", Index(0), None, BLOCK, b"")
 """Sorts behind every row."""
 _Row = TypeVar("_Row", bound=tuple[Any, ...])
@@ -67,25 +71,35 @@ def block_op(shard: ShardId, generation: int, db: int, head: Head, ts: int, body
     return key, seal(key, _VALUE.pack(ts, head.first, head.key_count, head.apart_count) + body)
 
 
-def read_block(key: bytes, value: bytes, place: str, previous: BlockRow | None = None) -> BlockRow:
-    """Returns a stored block, without what the one before it has taken over. Raises: Damaged."""
+def read_block(
+    key: bytes, value: bytes, place: str, previous: BlockRow | None = None, dictionaries: Dictionaries | None = None
+) -> BlockRow:
+    """Returns a stored block, without what the one before it has taken over. Raises: Damaged.
+
+    Args:
+        dictionaries: receives the block's dictionary, which a shortened block has only on the disk.
+    """
     body = unseal(key, value, place)
     (db, last), (ts, first, key_count, apart_count) = _KEY.unpack(key)[3:], _VALUE.unpack_from(body)
     body = body[_VALUE.size :]
+    if dictionaries is not None:
+        dictionaries[db, last] = blocks.dictionary_checksum(body)
     if previous is not None and previous[0] == db and first <= (taken := head_of(previous[2]).last):
         block = blocks.decode(body).within(first := taken + 1, last)
         body, key_count = block.encode(), len(block.keys)
     return block_row(db, Head(first, last, key_count, apart_count), ts, body)
 
 
-def read_blocks(batches: Iterable[Rows], place: str) -> Iterator[BlockRow | None]:
+def read_blocks(
+    batches: Iterable[Rows], place: str, dictionaries: Dictionaries | None = None
+) -> Iterator[BlockRow | None]:
     """Yields the blocks of a scan, and None for each empty batch. Raises: Damaged."""
     block = None
     for batch in batches:
         if not batch:
             yield None
         for key, value in batch:
-            yield (block := read_block(key, value, place, block))
+            yield (block := read_block(key, value, place, block, dictionaries))
 
 
 def names_in(key: bytes, value: bytes, place: str) -> list[tuple[int, bytes]]:
@@ -119,9 +133,11 @@ def merged(stored: Iterator[BlockRow | None], rows: Iterable[_Row | None]) -> It
 class Run:
     """Describes one block on the disk. The counts only decide when it is rewritten."""
 
-    __slots__ = ("apart_count", "key_count", "row_count")
+    __slots__ = ("apart_count", "dictionary", "key_count", "row_count")
 
-    def __init__(self, key_count: int, apart_count: int, row_count: int) -> None:
+    def __init__(self, key_count: int, apart_count: int, row_count: int, dictionary: int) -> None:
+        self.dictionary = dictionary
+        """The checksum of the block's dictionary; 0 if it has none."""
         self.key_count = key_count
         self.apart_count = apart_count
         self.row_count = row_count
@@ -130,6 +146,10 @@ class Run:
     def is_worn(self, more_rows: int, share: int) -> bool:
         """Returns whether its rows, with some more, reach its number of keys divided by `share`."""
         return share * (self.row_count - self.apart_count + more_rows) >= max(1, self.key_count + self.apart_count)
+
+    def is_outdated(self, more_rows: int, share: int, dictionaries: set[int]) -> bool:
+        """Returns whether it is worn, or has a dictionary that is not among those in use."""
+        return self.is_worn(more_rows, share) or self.dictionary not in dictionaries
 
 
 class Runs:
@@ -140,11 +160,12 @@ class Runs:
         self.runs: list[Run] = []
         self.key_count = 0
 
-    def put(self, head: Head, row_count: int) -> None:
+    def put(self, head: Head, row_count: int, dictionary: int) -> None:
         """Adds a run in place of those that end within it."""
         start, stop = bisect_left(self.lasts, head.first), bisect_left(self.lasts, head.last + 1)
         self.key_count += head.key_count - sum(run.key_count for run in self.runs[start:stop])
-        self.lasts[start:stop], self.runs[start:stop] = [head.last], [Run(head.key_count, head.apart_count, row_count)]
+        self.lasts[start:stop] = [head.last]
+        self.runs[start:stop] = [Run(head.key_count, head.apart_count, row_count, dictionary)]
 
     def ending_in(self, first: int, last: int) -> list[int]:
         """Returns the last positions of the runs that end between two positions."""
@@ -154,6 +175,9 @@ class Runs:
         at = bisect_left(self.lasts, slot << HASH_BITS | crc32(key))
         if at < len(self.runs):
             self.runs[at].row_count += 1
+
+    def has_outdated(self, share: int, dictionaries: set[int]) -> bool:
+        return any(run.is_outdated(0, share, dictionaries) for run in self.runs)
 
     def is_complete(self) -> bool:
         return self.lasts[-1:] == [POSITION_MAX]

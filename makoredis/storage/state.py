@@ -32,10 +32,12 @@ from zlib import crc32
 from makoredis.base.ids import Index, ShardId, Slot
 from makoredis.base.record import Wire, wire_decoder, wire_encode
 from makoredis.consensus.types import SnapshotMetadata
+from makoredis.data.blocks import dictionary_checksum
 from makoredis.storage import pages
 from makoredis.storage.blocks import (
     BLOCK,
     BLOCK_TABLE,
+    Dictionaries,
     Head,
     Runs,
     block_key,
@@ -225,8 +227,8 @@ class StateTable:
             is_cold: gives summaries in place of values, and references in place of pages.
         """
         rows = self._decoded(reader, unpinned_scan(reader, *self.span(b"s")), is_joined=is_joined, is_cold=is_cold)
-        stored = read_blocks(([each] for each in unpinned_scan(reader, *self.span(BLOCK_TABLE))), reader.place)
-        yield from self._noted(merged(stored, rows))
+        batches, dictionaries = ([each] for each in unpinned_scan(reader, *self.span(BLOCK_TABLE))), Dictionaries()
+        yield from self._noted(merged(read_blocks(batches, reader.place, dictionaries), rows), dictionaries)
         self._is_loaded = True
 
     def span(self, table: bytes) -> tuple[bytes, bytes]:
@@ -240,12 +242,13 @@ class StateTable:
         rows = chain.from_iterable(self._decoded(view, batch) if batch else [None] for batch in batches)
         return merged(read_blocks(view.row_batches(*self.span(BLOCK_TABLE), READ_ROWS), view.place), rows)
 
-    def _noted(self, rows: Iterable[StreamedRow | None]) -> Iterator[StreamedRow]:
+    def _noted(self, rows: Iterable[StreamedRow | None], dictionaries: Dictionaries) -> Iterator[StreamedRow]:
         """Notes the runs, the rows over their blocks, and the tombstones outside them."""
         self.runs = {}
         for row in filter(None, rows):
             if row[5] == BLOCK:
-                self.runs.setdefault(row[0], Runs()).put(head_of(row[2]), 0)
+                head = head_of(row[2])
+                self.runs.setdefault(row[0], Runs()).put(head, 0, dictionaries.pop((row[0], head.last)))
             elif (runs := self.runs.get(row[0])) is not None and row[5] != NEXT_PART:
                 runs.count_row(row[1], row[2])
             elif row[5] == TOMBSTONE:
@@ -437,7 +440,7 @@ class CheckpointWriter:
         self.large = large
         self.tombstones = tombstones
         self.runs = runs
-        self._unsettled: deque[tuple[int, int, Head]] = deque()
+        self._unsettled: deque[tuple[int, int, Head, int]] = deque()
         """The blocks that `runs` lacks, each with the number of its batch and its database."""
         self._full: list[Ops] = []
         self._ops: Ops = []
@@ -536,7 +539,7 @@ class CheckpointWriter:
         for last in [] if runs is None else runs.ending_in(head.first, head.last - 1):
             self._add(block_key(shard, self._generation, db, last), None)
         self._add(*block_op(shard, self._generation, db, head, ts, body))
-        self._unsettled.append((len(self._undo_counts), db, head))
+        self._unsettled.append((len(self._undo_counts), db, head, dictionary_checksum(body)))
 
     def _remove(self, key_id: KeyId) -> None:
         """Deletes a key's row with all that belongs to it."""
@@ -640,8 +643,8 @@ class CheckpointWriter:
 
     def _settle_blocks(self, batch_count: int) -> None:
         while self._unsettled and self._unsettled[0][0] <= batch_count:
-            _, db, head = self._unsettled.popleft()
-            self.runs.setdefault(db, Runs()).put(head, head.apart_count)
+            _, db, head, dictionary = self._unsettled.popleft()
+            self.runs.setdefault(db, Runs()).put(head, head.apart_count, dictionary)
 
     def abandon(self, written_count: int) -> Ops:
         """Ends a checkpoint of which only the first so many batches are written, so that another can follow it.

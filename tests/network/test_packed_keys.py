@@ -159,6 +159,19 @@ def test_a_flush_takes_the_dictionary_off_the_disk(new_server):
     assert stored_dictionaries(server.data) == 0
 
 
+def test_a_backup_has_nothing_of_a_deleted_customer(new_server, tmp_path):
+    """One customer has a tenth of the values, and another has a single one."""
+    server, often, once = new_server(parameters=FEW).start(), b"frequent.buyer@private.example", b"only@once.example"
+    client = server.client()
+    client.mset({name(each): session(each) + often * (each % 10 == 0) for each in range(3000)} | {"once": once})
+    wait_for(lambda: packed(client) == 3001, "all keys rest")
+    for is_kept in (True, False):
+        ctl("-p", server.port, "backup", file := tmp_path / f"backup-{is_kept}")
+        assert [each in file.read_bytes() for each in (often, once, DICTIONARY_MAGIC)] == [is_kept, is_kept, True]
+        client.delete("once", *names(range(0, 3000, 10)))
+    assert len(read_all(client, 3000)) == 2700
+
+
 def test_a_damaged_dictionary_costs_one_block(new_server):
     server = new_server(parameters=FEW, settings={"disk_ballast_bytes": 0})
     saved_with_pages(server)

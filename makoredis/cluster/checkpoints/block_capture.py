@@ -140,10 +140,10 @@ class BlockCapture:
             yield
         ranges: Ranges = []
         singles: list[bytes] = []
-        may_have_keys = self.may_have_keys(stored)
+        may_have_keys, dictionaries = self.may_have_keys(stored), self._space.dictionary_checksums()
         for number, (first, last, run) in enumerate(runs.spans()):
             keys = by_run.pop(number, [])
-            if run is None or run.is_worn(len(keys), share) or (run.key_count and not may_have_keys):
+            if run is None or run.is_outdated(len(keys), share, dictionaries) or (run.key_count and not may_have_keys):
                 is_next = bool(ranges) and ranges[-1][1] + 1 == first
                 ranges.append((ranges.pop()[0] if is_next else first, last))
             else:

@@ -142,6 +142,8 @@ class Capture:
         stored = {*keys, *increment.emptied}
         stored |= {space.stored_ids.of(database.id) for database in space.used()} - runs.keys()
         stored |= {db for db, each in runs.items() if not each.is_complete() or (each.key_count and not may_keep(db))}
+        dictionaries = space.dictionary_checksums()
+        stored |= {db for db, each in runs.items() if each.has_outdated(increment.worn_share, dictionaries)}
         return chain(steps, self.blocks.steps(stored, keys, increment.emptied, increment.worn_share))
 
     def is_void(self, local: object) -> bool:

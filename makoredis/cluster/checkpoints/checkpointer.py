@@ -23,6 +23,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from zlib import crc32
 
 from makoredis.base.errors import Retryable, StorageError
 from makoredis.base.ids import Index
@@ -44,7 +45,7 @@ from makoredis.data.disposal import Disposal
 from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.data.stored_ids import StoredIds
-from makoredis.storage.blocks import SHORT_WORN_SHARE, WORN_SHARE
+from makoredis.storage.blocks import ANY_SHARE, SHORT_WORN_SHARE, WORN_SHARE
 from makoredis.storage.engine import ops_size
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import log_key, shard_range
@@ -90,6 +91,11 @@ class ShardCheckpointer:
         self.is_requested = False
         self.frees_space = False
         """Whether the disk is short of space, but has room to rewrite all blocks. The reclaimer sets it."""
+        self._purges = self._was_purging = False
+        """Whether the next checkpoint, and the last one that began, rewrites every block with an outdated value."""
+        self._dictionaries_seen: tuple[set[int], int, int] | None = None
+        self._has_retired = False
+        """The dictionaries in use, `count` and `saved_index` at the last look, and whether the disk had another one."""
         self.is_running = False
         self.count = 0
         """Checkpoints since start."""
@@ -131,6 +137,26 @@ class ShardCheckpointer:
     def request(self) -> None:
         """Asks for a checkpoint as soon as possible."""
         self.is_requested = True
+
+    def request_purge(self) -> None:
+        """Requests a checkpoint that holds no value that has been deleted or overwritten by now."""
+        self.is_requested = self._purges = True
+
+    def _has_retired_dictionary(self) -> bool:
+        """Returns whether the disk has a dictionary that is out of use, which may have parts of deleted values."""
+        in_use, blob = self.state().space.dictionary_checksums(), self.table.checkpoint.blob
+        if self._dictionaries_seen != (in_use, self.count, self.saved_index):
+            self._dictionaries_seen = in_use, self.count, self.saved_index
+            stored = {run.dictionary for runs in self.table.runs.values() for run in runs.runs}
+            stored.update([crc32(each) for _, each in decode_checkpoint(blob).packed.values()] if blob else ())
+            self._has_retired = not stored <= in_use
+        return self._has_retired
+
+    def _has_leftovers(self) -> bool:
+        """Returns whether a checkpoint has something to remove from the disk, even if it gets no new entry."""
+        runs = (run for each in self.table.runs.values() for run in each.runs)
+        is_worn = self._purges and any(run.is_worn(0, ANY_SHARE) for run in runs)
+        return not self.replica.is_volatile and (is_worn or self._has_retired_dictionary())
 
     def request_rewrite(self) -> None:
         """Requests a full checkpoint in place of damaged rows, if every value is in memory."""
@@ -243,6 +269,7 @@ class ShardCheckpointer:
         self.has_markers |= local.space.config.cold_values
         if self._capture is not None and (self._capture.is_void(local) or self._is_reopened(self._capture)):
             self.abandon()
+            self._purges |= self._was_purging
         if not self.is_running:
             self.pages.collect()
             if local.space.config.cold_values and not self.is_requested and self.has_values_in_blocks():
@@ -252,7 +279,7 @@ class ShardCheckpointer:
         goes_on = False
         if self.replica.is_volatile:
             self._save_unlogged(local.waiting_count())
-        elif not self.is_running and (self.is_requested or self.backlog(log_bytes_max) > 1):
+        elif not self.is_running and (self.is_requested or self.backlog(log_bytes_max) > 1 or self._has_leftovers()):
             if self.cleaner.has_garbage and local.written.changed() is None:
                 goes_on = self.clean() or not self.cleaner.has_garbage
             else:
@@ -337,9 +364,9 @@ class ShardCheckpointer:
         index = replica_of(local).index
         has_blocks = self._has_blocks()
         has_flush = is_held_back(local) if has_blocks else any(each.key is None for each in executed_ahead(local))
-        if index <= self.table.checkpoint.index:
+        if index < self.table.checkpoint.index or (index == self.table.checkpoint.index and not self._has_leftovers()):
             if self.is_requested:  # the last one has all that is committed, and clients poll LASTSAVE
-                self.is_requested, self.last_success_at = False, time.time()
+                self.is_requested, self._purges, self.last_success_at = False, False, time.time()
                 self.count += 1
                 self._versions = (local.version, local.version)  # it may hold what was applied only later
             return
@@ -357,6 +384,7 @@ class ShardCheckpointer:
         metadata = SnapshotMetadata(Index(index), term, replica.core.configuration_at(Index(index)))
         with without_undecided(local):
             capture = self._capture = self._new_capture(local, metadata, has_blocks=has_blocks)
+        self._purges, self._was_purging = False, self._purges
         self._meets_blocks = had_blocks or (capture.blocks is not None and capture.blocks.holds_values)
 
     def _new_capture(self, local: Replica | Participant, metadata: SnapshotMetadata, *, has_blocks: bool) -> Capture:
@@ -375,7 +403,7 @@ class ShardCheckpointer:
         for db in emptied:
             self._cold_rows(space, space.by_id[db])
         self._saving = {space.stored_ids.of(db): some for db, some in keys.items() if db <= SLOT_TABLE_DB}
-        share = SHORT_WORN_SHARE if self.frees_space else WORN_SHARE
+        share = ANY_SHARE if self._purges else SHORT_WORN_SHARE if self.frees_space else WORN_SHARE
         increment = Increment(before, self.store.engine, self._saving, set(map(space.stored_ids.of, emptied)), share)
         writer = self.table.writer(purges=False)
         return Capture(local, metadata, writer, increment, self.used_pages(), has_blocks=has_blocks)
@@ -544,7 +572,7 @@ class ShardCheckpointer:
     def stop_for_snapshot(self) -> None:
         """What was written of the old state is of no use."""
         self.abandon()
-        self.is_requested = False
+        self.is_requested = self._purges = False
 
     def restart_after_snapshot(self) -> None:
         """The state is another one now; or what was received was no good."""

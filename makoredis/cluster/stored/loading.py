@@ -212,7 +212,10 @@ def load_replica(
         if (count % KEYS_BETWEEN_LOOKS == 0 or row[5] == BLOCK) and monotonic() > next_report:
             next_report = monotonic() + PROGRESS_SECONDS
             progress(f"loading the checkpoint: {space.key_count():,} keys")
-    return loader.replica(knowledge)
+    replica = loader.replica(knowledge)
+    while space.pack_loaded():
+        continue
+    return replica
 
 
 def leftovers(engine: Engine, table: StateTable) -> Iterator[Ops]:

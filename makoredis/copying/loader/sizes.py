@@ -6,8 +6,7 @@ from collections import Counter
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.copying.loader.requests import content_bytes
 from makoredis.data.resting.keys import RestingKeys
-from makoredis.data.sizes import DEADLINE_BYTES, USE_BYTES, can_be_cold, memory_bytes, stored_bytes
-from makoredis.data.tally import keys_bytes
+from makoredis.data.sizes import DEADLINE_BYTES, USE_BYTES, can_be_cold, keys_bytes, memory_bytes, stored_bytes
 from makoredis.data.values import List, Stream, Value
 
 _FRAMING_BYTES = 32

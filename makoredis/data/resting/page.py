@@ -210,6 +210,16 @@ def _page_of(entries: list[bytes], records: list[bytes]) -> bytes:
     return _with_head(b"".join([BYTE[len(entries)], EMPTY[1:], *entries, *records]))
 
 
+def with_records(page: bytes, records: list[bytes]) -> bytes:
+    """Returns a page with other records for the same keys, given as `records_of` lists them. It takes over the list."""
+    entries: list[bytes] = []
+    for rank in range(len(records)):
+        entry, size = HEAD_BYTES + ENTRY_BYTES * rank, i64(len(records[rank]))
+        high = i64(page[entry + 1]) & 0xF8 | size >> 8
+        entries.append(b"%b%b%b" % (BYTE[page[entry]], BYTE[high], BYTE[size & 255]))
+    return _page_of(entries, records)
+
+
 def only(page: bytes, low: int, high: int, skipped: dict[bytes, None]) -> bytes:
     """Returns a page of the keys within a range of CRC-32s, without some."""
     records = records_of(page)

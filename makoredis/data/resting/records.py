@@ -11,8 +11,8 @@ from typing import Final
 
 from mypy_extensions import i64
 
-from makoredis.data.resting.compression import Compressor, expanded_bytes
-from makoredis.data.resting.page import RECORD_BYTES_MAX, body_start
+from makoredis.data.resting.compression import BODY_BYTES_MIN, GENERATION, Compressor, expanded_bytes
+from makoredis.data.resting.page import RECORD_BYTES_MAX, body_start, records_of, with_records
 from makoredis.data.sizes import PACKED_BYTES, STRING_BYTES, VALUE_BYTES_MIN, can_be_cold, list_bytes
 from makoredis.data.values import Hash, List, Set, SortedSet, Value
 from makoredis.data.values.packed import BYTE
@@ -72,9 +72,7 @@ def payload_bytes(page: bytes, start: i64, end: i64) -> i64:
 def decode(record: bytes, compressor: Compressor, as_copy: bool) -> Value:
     """Returns the value of a record. A copy is marked, so that `Database.will_change` refuses it."""
     tag, start = i64(record[0]), payload_start(record, 0)
-    payload = record[start:]
-    if tag & IS_COMPRESSED:
-        payload = compressor.expand(payload)
+    payload = compressor.expand(record[start:], tag) if tag & IS_COMPRESSED else record[start:]
     if _is_string(tag):
         return payload
     kind, at = tag & _KIND_MASK, start - _PREFIX_BYTES
@@ -86,6 +84,28 @@ def decode(record: bytes, compressor: Compressor, as_copy: bool) -> Value:
     if kind == _SORTED_SET:
         return SortedSet.from_image(payload, length, size, form, as_copy)
     return List.from_image(payload, length, size, form, as_copy)
+
+
+def payload_of(record: bytes, compressor: Compressor) -> bytes:
+    tag, payload = i64(record[0]), record[payload_start(record, 0) :]
+    return compressor.expand(payload, tag) if tag & IS_COMPRESSED else payload
+
+
+def recompressed(page: bytes, compressor: Compressor) -> bytes:
+    """Returns a page in which every payload that gains is compressed with the current dictionary."""
+    found, has_changed = records_of(page), False
+    for at in range(len(found)):
+        record = found[at]
+        tag, start = i64(record[0]), payload_start(record, 0)
+        if tag & GENERATION == compressor.generation if tag & IS_COMPRESSED else len(record) - start < BODY_BYTES_MIN:
+            continue
+        payload = payload_of(record, compressor)
+        compressed = compressor.compress(payload)
+        tag &= ~(IS_COMPRESSED | GENERATION)
+        if len(compressed) > 0:
+            tag, payload = tag | IS_COMPRESSED | compressor.generation, compressed
+        found[at], has_changed = b"%b%b%b" % (BYTE[tag], record[1:start], payload), True
+    return with_records(page, found) if has_changed else page
 
 
 def memory_at(page: bytes, start: i64, end: i64) -> i64:

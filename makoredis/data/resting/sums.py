@@ -6,11 +6,21 @@ from mypy_extensions import i64
 
 from makoredis.data.resting.page import ENTRY_BYTES, HAS_DEADLINE, HEAD_BYTES, index_end, length_at
 from makoredis.data.resting.records import IS_COMPRESSED, is_droppable_at, memory_at
-from makoredis.data.sizes import DEADLINE_BYTES, KEY_BYTES
+from makoredis.data.sizes import DEADLINE_BYTES, KEY_BYTES, keys_bytes
 
 _RECORD_OVERHEAD_BYTES: Final = 8
 _RECORD_OVERHEAD_SHIFT: Final = 5
 """A record's entry and its share of the page's overhead take 8 bytes and 1/32 of its size."""
+_SLOT_BYTES: Final = 350
+"""A slot with resting keys takes this much for its list of pages, the first page's overhead, and its empty dict."""
+_SLOT_SHARE_BYTES: Final = 5
+"""`resting_bytes` includes about this much of that for each key."""
+
+
+def slots_bytes(key_count: int, slots_used: int) -> int:
+    """Returns the memory that slots with few resting keys take beyond what is counted for those keys."""
+    counted = keys_bytes(key_count, slots_used) - (KEY_BYTES - _SLOT_SHARE_BYTES) * key_count
+    return max(0, _SLOT_BYTES * slots_used - counted)
 
 
 def awake_bytes(name_bytes: i64, value_bytes: i64, has_deadline: bool) -> i64:

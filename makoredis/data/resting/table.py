@@ -193,6 +193,21 @@ class PageTable:
 
     # -- by slot
 
+    def used_numbers(self) -> list[int]:
+        return list(self._slots)
+
+    def all_pages(self) -> list[bytes]:
+        """Returns all pages as they are now."""
+        found: list[bytes] = []
+        for slot in self._slots.values():
+            found.extend(slot.pages)
+        return found
+
+    def replace_page(self, number: int, hashed: int, page: bytes) -> None:
+        """Replaces the page of a CRC-32 by one with the same keys and deadlines."""
+        slot = self._slots[number]
+        slot.pages[by_halving(slot.starts, hashed)] = page
+
     def size_of(self, number: int) -> int:
         return self._slots.get(number, _NO_PAGES).count
 

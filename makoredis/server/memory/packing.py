@@ -29,6 +29,10 @@ SHRINK_KEYS = 10_000
 """When an idle node has packed this many keys, it shrinks the tables that they have left."""
 DEBT_KEYS = 20_000
 """The job has a debt of 1 when this many keys too many are awake, or when they exceed the reserve by an eighth."""
+AUDIT_MS = 30_000
+AUDITED_KEYS_PER_MS = 4
+"""A dictionary is audited every 30 s, plus 250 s for each million keys. So if it has to be replaced each time, as where
+values share the first digits of the time, that takes about 2 % of a core."""
 
 
 class Packer:
@@ -45,7 +49,8 @@ class Packer:
         self._job: Job | None = None
         self._has_packed_fresh = False
         self._debt = 0.0
-        self._dictionaries: set[bytes] = set()
+        self._dictionaries: set[int] = set()
+        """The checksums of the dictionaries at the last tick; empty before the first."""
 
     def _packing(self) -> list[tuple[Database, RestingKeys]]:
         databases = [database for space in self._node.spaces() for database in space.packing()]
@@ -69,21 +74,24 @@ class Packer:
         self._changed_ms = self._changed_ms if looked == self._looked else self._clock.steady_ms
         self._looked = looked
         self._save_dictionaries()
+        self._request_audits()
         if self._job is None and self._step():
             self._job = self._node.jobs.start("packing", self._steps(), lambda: self._debt)
 
     def _save_dictionaries(self) -> None:
-        """Requests a checkpoint when a dictionary has gone, so that it leaves the disk too.
-
-        A new one is saved under `maxmemory`, because with another one the keys might not fit after a start.
-        """
-        found = {each.compressor.dictionary for _, each in self._packing()} - {b""}
-        is_due = not found.issuperset(self._dictionaries)
-        for _, each in self._packing() if self._config.maxmemory_bytes else ():
-            is_due, each.compressor.is_new = is_due or each.compressor.is_new, False
-        self._dictionaries = found
-        if is_due and self._node.durability is not Durability.MEMORY:
+        """Requests a checkpoint for a new dictionary under `maxmemory`: with another, keys might not fit at a start."""
+        found = {checksum for space in self._node.spaces() for checksum in space.dictionary_checksums()}
+        has_new, self._dictionaries = not found <= (self._dictionaries or found), found
+        if has_new and self._config.maxmemory_bytes and self._node.durability is not Durability.MEMORY:
             self._node.keepers.request()
+
+    def _request_audits(self) -> None:
+        """Has the dictionaries whose time has come checked for parts of deleted values."""
+        now_ms = self._clock.steady_ms
+        for _, each in self._packing():
+            if each.audited_ms == 0 or now_ms >= each.audited_ms + AUDIT_MS + each.table.count // AUDITED_KEYS_PER_MS:
+                each.request_audit()
+                each.audited_ms = max(1, now_ms)
 
     def _begin(self) -> None:
         for space in self._node.spaces():
@@ -107,10 +115,14 @@ class Packer:
         return self._version() == self._looked[0] and self._clock.steady_ms >= self._changed_ms + IDLE_MS
 
     def _step(self) -> bool:
+        """Works on a dictionary, and packs some keys. Returns whether there was work."""
+        packing = self._packing()
+        has_tended = any(resting.tend() for _, resting in packing)
+        return (bool(packing) and self._pack_some(packing)) or has_tended
+
+    def _pack_some(self, packing: list[tuple[Database, RestingKeys]]) -> bool:
         """Packs some keys if too many are awake. Returns whether there was work."""
-        packing, config = self._packing(), self._config
-        if not packing:
-            return False
+        config = self._config
         fresh_count = sum([each.fresh_count for _, each in packing])
         excess = fresh_count + sum([each.woken_count for _, each in packing]) - config.unpacked_keys
         fresh_excess = fresh_count - config.unpacked_keys // FRESH_SHARE
@@ -149,9 +161,11 @@ class Packer:
         self._begin()
         wanted, until, packing = self.deducted_bytes() + excess_bytes, monotonic() + seconds, self._packing()
         for database, resting in packing:
-            while resting.fresh_count > 0 or database.offer_more(STEP_KEYS):
+            while resting.fresh_count > 0 or database.offer_more(STEP_KEYS) or resting.awaits_compression():
+                if resting.awaits_compression():
+                    resting.tend()
                 self._rest(database, STEP_KEYS, is_fresh=True)
                 least_keys -= STEP_KEYS
                 if self.deducted_bytes() >= wanted or (least_keys <= 0 and monotonic() > until):
-                    return any(each.has_unpacked() for _, each in packing)
+                    return any(each.has_unpacked() or each.awaits_compression() for _, each in packing)
         return False

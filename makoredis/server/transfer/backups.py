@@ -1,6 +1,7 @@
 """Puts a backup together from a replica of each shard: this node's own, or else the leader's.
 
-A client first has this node shorten its logs (`prepare`), since a log is slower to restore than a checkpoint. Then:
+A client first has this node shorten its logs (`prepare`), since a log is slower to restore than a checkpoint.
+Those checkpoints also drop what blocks and dictionaries have kept of deleted values. Then:
 
 1. `Freeze`: each source pins the checkpoints of its shards, and says how new their rows are.
 2. `Cover`: the backup's timestamp is at or above all rows. Each source waits until its logs are closed up to there.
@@ -113,7 +114,7 @@ class Backups:
         self._backups: dict[int, _Backup] = {}
         """By session."""
         self._preparing: dict[int, dict[ShardCheckpointer, int]] = {}
-        """By session, how many checkpoints each group had at its first PREPARE."""
+        """By session, the count of checkpoints that each group has to reach; empty while dictionaries are audited."""
         self._held: dict[tuple[NodeId, int], FrozenShards | MemoryCopy] = {}
         """By the client's node and its number for the backup."""
         self._covering: dict[tuple[NodeId, int], int] = {}
@@ -125,17 +126,26 @@ class Backups:
     # -- the client's commands; their replies follow
 
     def prepare(self, session: Session, request: Callable[[], None]) -> bool:
-        """Requests checkpoints at the first call, and returns whether they are written. A full disk gets none."""
+        """Requests checkpoints without deleted values, and returns whether they are written. A full disk gets none."""
         node = self._node
         if any(map(self._is_only_in_memory, node.shards.slots.shards)):
             raise ClientError(FILES_DELETED_TEXT)
         if node.durability is Durability.MEMORY or node.full_disk.refusal is not None or node.keepers.lacks_room():
             return True
+        packed = [db.resting for space in node.spaces() for db in space.packing() if db.resting is not None]
         if session.id not in self._preparing:
-            self._preparing[session.id] = {each: each.count for each in node.keepers.checkpointers()}
+            self._preparing[session.id] = {}
+            for resting in packed:
+                resting.request_audit()
+        wanted, checkpointers = self._preparing[session.id], node.keepers.checkpointers()
+        if not wanted:
+            if any(resting.is_auditing() for resting in packed):
+                return False
             request()
-        busy = [each for each in node.keepers.checkpointers() if each.is_running or each.is_requested]
-        return all(each.count != self._preparing[session.id].get(each) for each in busy)
+            for each in checkpointers:
+                each.request_purge()
+                wanted[each] = each.count + 1 + each.is_running
+        return all(each.count >= wanted.get(each, 0) for each in checkpointers if each.is_running or each.is_requested)
 
     def _is_only_in_memory(self, shard: int) -> bool:
         """Returns whether a shard has one replica, and files of that node were deleted."""

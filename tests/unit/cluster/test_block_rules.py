@@ -192,7 +192,9 @@ def swap_without_ids(monkeypatch):
 
 
 def overlapping_blocks(monkeypatch, read=stored_blocks.read_block):
-    monkeypatch.setattr(stored_blocks, "read_block", lambda key, value, place, previous: read(key, value, place))
+    monkeypatch.setattr(
+        stored_blocks, "read_block", lambda key, value, place, _, found: read(key, value, place, None, found)
+    )
 
 
 MUTATIONS = {

@@ -12,6 +12,7 @@ from makoredis.data.effects import FlushDatabase
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.resting import compression, page, table
 from makoredis.data.resting.records import IS_COMPRESSED
+from makoredis.data.resting.sums import slots_bytes
 from makoredis.data.slot_table import POSITION_MAX, position_of
 from makoredis.storage.blocks import BLOCK
 from makoredis.txn.replica import rows
@@ -38,7 +39,6 @@ def resting_keys(monkeypatch, tiny_blocks):  # noqa: F811
 
     monkeypatch.setattr(table, "PAGE_KEYS_MAX", 4)
     monkeypatch.setattr(compression, "SAMPLE_COUNT", 12)
-    monkeypatch.setattr(compression, "DICTIONARY_BYTES", 300)
     monkeypatch.setattr(test_shard_checkpointer, "Keyspace", packing_space)
     monkeypatch.setattr(World, "run", run_and_rest)
 
@@ -157,7 +157,10 @@ def test_stored_keys_come_back_with_their_counts_however_they_are_loaded(monkeyp
     rest(database := space.by_id[0])
     for key in list(database.keys())[1:]:
         database.remove(key)
-    assert 0 <= database.saved_bytes(False) <= database.saved_bytes(True) < 2300, "a saving has outlasted its key"
+    fixed = database.resting.compressor.memory_bytes() + slots_bytes(1, 1) * database.resting.table.count
+    assert 0 <= database.saved_bytes(False) + fixed <= database.saved_bytes(True) + fixed < 2300, (
+        "a saving has outlasted its key"
+    )
 
 
 def test_neither_a_capture_nor_a_load_expands_a_value(monkeypatch):

@@ -45,6 +45,8 @@ def rest(database, count=10**9, now_ms=NOW_MS):
         continue
     for is_fresh in (True, False):
         database.rest(count, now_ms, is_fresh, CONFIG)
+    while database.resting is not None and database.resting.tend():
+        continue
 
 
 def run(space, *words, now_ms=NOW_MS, access=None):
@@ -305,7 +307,7 @@ def test_memory_usage_is_near_what_deleting_frees_and_hides_how_one_value_compre
     assert run(space, "MEMORY", "USAGE", "key:999") == usage
     run(space, "DEL", "key:399")
     freed = before - sum(database.counts()) + database.saved_bytes(True)
-    assert usage == pytest.approx(freed - databases.USE_BYTES - (224 - 45), rel=0.2), "a slot's dict goes too"
+    assert usage == pytest.approx(freed - databases.USE_BYTES - (350 - 5), rel=0.2), "a slot's tables go too"
 
 
 def test_idle_times_outlast_resting_and_waking():
@@ -382,10 +384,10 @@ def test_names_with_one_checksum_stay_awake_when_their_page_is_full(small_pages,
 
 
 def test_only_bodies_that_gain_are_compressed(small_pages):
-    compressor, rng = compression.Compressor(), Random(1)
-    assert not any(compressor.compress(session(number)) for number in range(compression.SAMPLE_COUNT))
+    compressor, rng = filled(50)[1].resting.compressor, Random(1)
+    assert not compression.Compressor().compress(session(99))
     compressed = compressor.compress(session(99))
-    assert len(compressed) < len(session(99)) // 2 and compressor.expand(compressed) == session(99)
+    assert len(compressed) < len(session(99)) // 2 and compressor.expand(compressed, 0) == session(99)
     assert not any(compressor.compress(rng.randbytes(100)) for _ in range(100))
     assert sum(compression._looks_random(rng.randbytes(100)) for _ in range(100)) > 85
     assert not compression._looks_random("Пользователь вошёл в систему из нового города".encode())
@@ -398,7 +400,7 @@ def test_a_damaged_dictionary_costs_no_value(small_pages):
         flipped = dictionary[:at] + bytes([dictionary[at] ^ 1 << rng.randrange(8)]) + dictionary[at + 1 :]
         for damaged in (flipped, dictionary[:at]):
             database = Keyspace().by_id[1]
-            database.dictionary = damaged
+            database.begin_packing().compressor.takes(damaged)
             for number in range(3):
                 database.put(b"%d" % number, session(number))
             rest(database)
@@ -407,10 +409,8 @@ def test_a_damaged_dictionary_costs_no_value(small_pages):
 
 def test_the_dictionary_goes_with_a_flush_and_with_the_last_key(small_pages):
     space, database = filled(50)
-    database.dictionary = database.resting.compressor.dictionary
     run(space, "FLUSHALL")
-    assert database.resting is None and not space.packing() and not database.dictionary
+    assert database.resting is None and not space.packing()
     space, database = filled(50)
-    database.dictionary = database.resting.compressor.dictionary
     run(space, "DEL", *list(database.keys()))
-    assert database.resting is None and not space.packing() and not database.dictionary and database.counts() == (0, 0)
+    assert database.resting is None and not space.packing() and database.counts() == (0, 0)
