@@ -8,6 +8,8 @@ Invariants:
 * `_due` has exactly one number for each page with a deadline.
 """
 
+from array import array
+from bisect import bisect_right
 from collections.abc import Iterator
 from random import Random
 from typing import Any, Final
@@ -28,6 +30,8 @@ PAGE_KEYS_MIN = 4
 """A page is split at `PAGE_KEYS_MAX`, or at `PAGE_BYTES_MAX` if it has `PAGE_KEYS_MIN`. Each change copies a page."""
 COUNTED_PAGES_MAX = 32
 """A random key of a slot with more pages is found by trials, not by counting."""
+COPIED_STARTS_MAX = 256
+"""Up to this many pages, a slot has their starts in a byte string, which is smaller and quicker than an array."""
 _POSITION_BITS: Final = POSITION_MAX.bit_length()
 _START_BYTES: Final = 4
 _FIRST_START: Final = bytes(_START_BYTES)
@@ -38,7 +42,9 @@ class SlotPages:
     """The pages of one slot. Page i has the keys whose CRC-32 is at least the i-th start and below the next one."""
 
     def __init__(self) -> None:
-        self.starts = _FIRST_START
+        self._starts = _FIRST_START
+        self._many: Any = None
+        """An array in place of `_starts`, in a slot with so many pages that each change must not copy them all."""
         self.pages = [EMPTY]
         self.count = 0
         """The number of keys."""
@@ -46,7 +52,34 @@ class SlotPages:
     def start(self, at: int) -> int:
         if at == len(self.pages):
             return HASH_MAX + 1
-        return int.from_bytes(self.starts[_START_BYTES * at : _START_BYTES * (at + 1)], "little")
+        if self._many is not None:
+            return int(self._many[at])
+        return int.from_bytes(self._starts[_START_BYTES * at : _START_BYTES * (at + 1)], "little")
+
+    def place_of(self, hashed: i64) -> i64:
+        """Returns the index of the page of a CRC-32."""
+        if self._many is None:
+            return by_halving(self._starts, hashed)
+        return i64(bisect_right(self._many, int(hashed)) - 1)
+
+    def insert(self, at: int, start: int) -> None:
+        """Adds an empty page, which begins at a CRC-32."""
+        if self._many is None and len(self.pages) >= COPIED_STARTS_MAX:
+            self._many, self._starts = array("I", [self.start(each) for each in range(len(self.pages))]), b""
+        if self._many is None:
+            end = _START_BYTES * at
+            self._starts = self._starts[:end] + start.to_bytes(_START_BYTES, "little") + self._starts[end:]
+        else:
+            self._many.insert(at, start)
+        self.pages.insert(at, EMPTY)
+
+    def pop(self, at: int) -> None:
+        """Removes a page, whose range goes to the one before it."""
+        if self._many is None:
+            self._starts = self._starts[: _START_BYTES * at] + self._starts[_START_BYTES * (at + 1) :]
+        else:
+            self._many.pop(at)
+        self.pages.pop(at)
 
 
 _NO_PAGES: Final = SlotPages()
@@ -73,7 +106,7 @@ class PageTable:
         if slot is None:
             return b""
         hashed: i64 = _crc32(key)
-        at = by_halving(slot.starts, hashed)
+        at = slot.place_of(hashed)
         page = slot.pages[at]
         entry = pages.find(page, key, hashed)
         if entry == 0:
@@ -116,12 +149,12 @@ class PageTable:
         if slot is None:
             slot = self._slots[number] = SlotPages()
         hashed: i64 = _crc32(key)
-        at = by_halving(slot.starts, hashed)
+        at = slot.place_of(hashed)
         page = slot.pages[at]
         if _is_full(page[0], len(page) + len(record)):
             if not self._split(number, slot, at):
                 return False
-            at = by_halving(slot.starts, hashed)
+            at = slot.place_of(hashed)
         self._put(number, slot, at, pages.with_record(slot.pages[at], hashed, record))
         self._count(slot, record[0], 1)
         return True
@@ -149,8 +182,7 @@ class PageTable:
         if slot is None:
             slot = self._slots[number] = SlotPages()
         else:
-            slot.starts += low.to_bytes(_START_BYTES, "little")
-            slot.pages.append(EMPTY)
+            slot.insert(len(slot.pages), low)
         self._put(number, slot, len(slot.pages) - 1, page)
         slot.count += page[0]
         self.count += page[0]
@@ -176,9 +208,7 @@ class PageTable:
         low, high, middle = pages.split(slot.pages[at])
         if middle == 0:
             return False
-        end = _START_BYTES * (at + 1)
-        slot.starts = slot.starts[:end] + middle.to_bytes(_START_BYTES, "little") + slot.starts[end:]
-        slot.pages.insert(at + 1, EMPTY)
+        slot.insert(at + 1, middle)
         self._put(number, slot, at, low)
         self._put(number, slot, at + 1, high)
         return True
@@ -187,9 +217,7 @@ class PageTable:
         """Joins a page with the next one."""
         self._put(number, slot, at, pages.join(slot.pages[at], slot.pages[at + 1]))
         self._put(number, slot, at + 1, EMPTY)
-        end = _START_BYTES * (at + 1)
-        slot.starts = slot.starts[:end] + slot.starts[end + _START_BYTES :]
-        slot.pages.pop(at + 1)
+        slot.pop(at + 1)
 
     # -- by slot
 
@@ -206,7 +234,7 @@ class PageTable:
     def replace_page(self, number: int, hashed: int, page: bytes) -> None:
         """Replaces the page of a CRC-32 by one with the same keys and deadlines."""
         slot = self._slots[number]
-        slot.pages[by_halving(slot.starts, hashed)] = page
+        slot.pages[slot.place_of(hashed)] = page
 
     def size_of(self, number: int) -> int:
         return self._slots.get(number, _NO_PAGES).count
@@ -218,7 +246,7 @@ class PageTable:
     def page_at(self, number: int, hashed: int) -> tuple[bytes, int, int]:
         """Returns the page of a CRC-32, with its lowest and its highest one."""
         slot = self._slots.get(number, _NO_PAGES)
-        at = int(by_halving(slot.starts, hashed))
+        at = int(slot.place_of(hashed))
         return slot.pages[at], slot.start(at), slot.start(at + 1) - 1
 
     def random_key(self, number: int, rank: int, rng: Random) -> bytes:
@@ -239,7 +267,7 @@ class PageTable:
 
     def _due_page(self, due: int) -> bytes:
         slot = self._slots[(due & POSITION_MAX) >> HASH_BITS]
-        return slot.pages[by_halving(slot.starts, due & HASH_MAX)]
+        return slot.pages[slot.place_of(due & HASH_MAX)]
 
     def next_deadline(self) -> int:
         """Returns the earliest deadline, or `NEVER`."""

@@ -1,5 +1,6 @@
 """A database whose keys rest and wake behaves like a plain dict, and like a database that never packs."""
 
+import tracemalloc
 from collections import Counter
 from random import Random
 from zlib import crc32
@@ -32,6 +33,7 @@ NOW_MS = 1_800_000_000_000
 def small_pages(monkeypatch):
     monkeypatch.setattr(table, "PAGE_KEYS_MAX", 6)
     monkeypatch.setattr(table, "COUNTED_PAGES_MAX", 3)
+    monkeypatch.setattr(table, "COPIED_STARTS_MAX", 3)
     monkeypatch.setattr(compression, "SAMPLE_COUNT", 12)
     monkeypatch.setattr(databases, "SLOT_KEYS_MAX", 8)
     monkeypatch.setattr("makoredis.data.values.scan_dict.BUCKET_MAX", 4)
@@ -370,6 +372,20 @@ def test_random_keys_are_uniform(small_pages):
     rng = Random(1)
     counts = Counter(database.random_key(rng) for _ in range(6000))
     assert len(counts) == 60 and min(counts.values()) > 60 and max(counts.values()) < 150
+
+
+def test_a_page_is_loaded_into_a_large_slot_without_a_copy_of_all_starts():
+    pages, one = table.PageTable(), page.new_page([0], [page.new_record(0, b"key", b"value", 0, 0)])
+    for start in range(20_000):
+        pages.append(0, 2 * start, one)
+    tracemalloc.start()
+    peaks = []
+    for start in range(20_000, 20_010):
+        tracemalloc.reset_peak()
+        pages.append(0, 2 * start, one)
+        peaks.append(tracemalloc.get_traced_memory()[1] - tracemalloc.get_traced_memory()[0])
+    tracemalloc.stop()
+    assert sorted(peaks)[5] < 1000 and pages.page_at(0, 777)[1:] == (776, 777)
 
 
 def test_names_with_one_checksum_stay_awake_when_their_page_is_full(small_pages, monkeypatch):
