@@ -297,7 +297,9 @@ class ShardCheckpointer:
         """Returns what waits for a checkpoint, in the log or as changed keys. Above 1, one is due."""
         state, budget = self.state(), self.budget
         if budget.has_long_logs and self.saved_index and (self._saving is None or state.written.changed() is None):
-            log_bytes_max = max(log_bytes_max, min(budget.group_bytes, sum(state.space.counts()) // LOG_SHARE))
+            # A packed key is ten times quicker to write in its page than to replay, so only its packed size counts.
+            data_bytes = sum(state.space.counts()) - max(0, state.space.saved_bytes())
+            log_bytes_max = max(log_bytes_max, min(budget.group_bytes, data_bytes // LOG_SHARE))
         changed_count = sum(map(len, state.written.changed_keys()))
         return max(self.replica.log_size.bytes / max(1, log_bytes_max), changed_count / CHANGED_KEYS_MAX)
 

@@ -6,6 +6,7 @@ import msgspec
 import pytest
 from zstandard import ZstdError
 
+from makoredis.cluster.log.budget import Budget
 from makoredis.data import blocks, sizes
 from makoredis.data.config import DataConfig
 from makoredis.data.effects import FlushDatabase
@@ -216,6 +217,15 @@ def test_a_replayed_flush_keeps_the_keys_of_newer_blocks_packed(monkeypatch, tag
     assert content(database) == {key: each for key, each in before.items() if times.of(0, key)}
     check_pages(database)
     check_counts(space)
+
+
+def test_a_full_checkpoint_is_due_by_the_packed_size_of_the_keys():
+    world = settled(World(), *(request.replace("SET ", "SET {a}") for request in sessions(900)))
+    space, checkpointer = world.local.space, world.checkpointer
+    checkpointer.set_budget(Budget(has_long_logs=True))
+    checkpointer.state().written.lose_changed()
+    world.driver.log_size.add(10**6, (sum(space.counts()) - space.saved_bytes()) // 2 + 100)
+    assert space.saved_bytes() > 10_000 and 1 < checkpointer.backlog(1) < 1.1
 
 
 def test_a_client_cannot_send_pages():
