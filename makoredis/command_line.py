@@ -97,6 +97,7 @@ _TOOLS = {
     "follow": "makoredis.admin.tools.follow",
     "import": "makoredis.admin.tools.rdb_tool",
     "init": "makoredis.admin.init.command",
+    "restart": "makoredis.admin.init.restart",
     "salvage": "makoredis.boot.offline.salvage",
 }
 """The module of each subcommand. It is imported only for that, which saves a server memory."""
@@ -326,6 +327,7 @@ def _parser() -> argparse.ArgumentParser:
         epilog="Redis parameters are accepted as with redis-server, for example --maxmemory 2gb.\n\n"
         "other commands (each has its own --help):\n"
         "  makoredis init --hosts A,B,C write the files of a secure cluster\n"
+        "  makoredis restart            restart or upgrade that cluster, one node at a time\n"
         "  makoredis demo               run a throw-away cluster on this machine\n"
         "  makoredis import FILE.rdb    load a Redis RDB file into a running server\n"
         "  makoredis export FILE.rdb    write all keys to an RDB file\n"

@@ -5,6 +5,8 @@
 * `contents`: the text of each file
 * `authority`: issues certificates
 * `deploy.sh`, `install.sh`: copy a host's folder to that host, and install it there
+* `package`: checks the self-contained package, which `programs.sh` unpacks and links on a host
+* `restart`: `makoredis restart`, which restarts or upgrades the cluster by ssh, one node at a time
 
 The nodes find each other by `--join`, so no host's configuration changes when another one comes or goes.
 """

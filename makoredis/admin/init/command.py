@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 from ipaddress import ip_address
 from pathlib import Path
 
-from makoredis.admin.init import contents
+from makoredis.admin.init import contents, package
 from makoredis.admin.init.authority import HOST_LIFE
-from makoredis.admin.init.folder import DEPLOY, HOSTS_MIN, OPERATOR, Folder, Plan, create
+from makoredis.admin.init.folder import DEPLOY, HOSTS_MIN, OPERATOR, PACKAGE, PROGRAMS, Folder, Plan, create
 from makoredis.admin.options import arguments
 from makoredis.admin.tools.key_tools import carry_out
 from makoredis.base.addresses import DEFAULT_PORT, is_loopback
@@ -29,8 +29,10 @@ def main(words: list[str]) -> int:
     options = parser.parse_args(words)
     actions = ("hosts", "add", "remove", "renew", "replace_authority", "retire_authority")
     given = [name for name in actions if getattr(options, name)]
-    if not (given or options.archiver):
+    if not (given or options.archiver or options.package):
         parser.error("name the hosts of a new cluster, as in --hosts db1,db2,db3")
+    if options.package and not options.hosts and (given or options.archiver):
+        parser.error("--package goes with --hosts, or alone")
     if options.archiver and given not in ([], ["hosts"]):
         parser.error("--archiver goes with --hosts, or alone")
     if (options.maxmemory or options.archive) and not options.hosts:
@@ -60,6 +62,7 @@ def _parser() -> argparse.ArgumentParser:
     action("--replace-authority", action="store_true", help="issue them from a new authority, and trust both")
     action("--retire-authority", action="store_true", help="stop trusting the previous authority")
     add = parser.add_argument
+    add("--package", type=package.package_file, metavar="FILE", help=f"have deploy.sh install {package.HELP}")
     add("--zones", type=_zones, metavar="ZONE,…", help="the zone of each host (default: each host is its own zone)")
     add("--maxmemory", type=_maxmemory, metavar="SIZE", help="the limit for a node's data (default: 1gb)")
     place = f"where the archive is: {arguments.ARCHIVE_FORMS} (default: {contents.ARCHIVE_FOLDER})"
@@ -78,7 +81,7 @@ def _host(text: str) -> str:
         raise argparse.ArgumentTypeError(f"other machines cannot reach {host}; for one machine, run `makoredis demo`")
     if not (is_valid or _HOST_NAME.fullmatch(host)):
         raise argparse.ArgumentTypeError(f"'{text}' is not a host's name or address")
-    if host in (OPERATOR, DEPLOY):
+    if host in (OPERATOR, DEPLOY, PACKAGE, PROGRAMS):
         raise argparse.ArgumentTypeError(f"the name '{host}' is taken in the folder; use the host's full name")
     return host
 
@@ -116,7 +119,7 @@ def _place(text: str) -> str:
 
 def _create(options: argparse.Namespace, zones: dict[str, str]) -> str:
     archiver, archive = options.archiver or options.hosts[-1], options.archive or contents.ARCHIVE_FOLDER
-    folder = create(Path(options.folder), Plan(zones, options.maxmemory or "1gb", archiver, archive))
+    folder = create(Path(options.folder), Plan(zones, options.maxmemory or "1gb", archiver, archive), options.package)
     own = folder.path / OPERATOR
     ports = f"{DEFAULT_PORT} and {contents.SENTINEL_PORT} (Sentinel) to clients"
     return "\n".join(
@@ -142,6 +145,11 @@ def _change(options: argparse.Namespace, zones: dict[str, str]) -> str:
     if options.add:
         folder.add(zones)
         lines = [f"wrote the files of {', '.join(zones)}. Install them:", *_deploy_steps(folder, [*zones]), targets]
+    elif options.package:
+        folder.set_package(options.package)
+        lines = ["copied the package. Install it beside the hosts' versions:", *_deploy_steps(folder, plan.hosts())]
+        restart = shlex.join(["makoredis", "restart", str(folder.path), "--package", str(folder.path / PACKAGE)])
+        lines += ["Running services keep their version until you run:", f"  {restart}"]
     elif options.remove:
         folder.remove(options.remove)
         lines = [f"{options.remove} is off the lists. Remove its node by the id that `makoctl status` shows:"]
@@ -176,7 +184,8 @@ def _change(options: argparse.Namespace, zones: dict[str, str]) -> str:
 
 def _bucket_steps(folder: Folder) -> list[str]:
     file = folder.path / folder.plan.archiver / "archive.env"
-    text = f"Put the bucket's credentials into {file}. That host needs `pip install 'makoredis[archive]'`."
+    text = f"Put the bucket's credentials into {file}."
+    text += "" if (folder.path / PACKAGE).exists() else " That host needs `pip install 'makoredis[archive]'`."
     return [text] if folder.plan.archive.startswith("s3://") else []
 
 

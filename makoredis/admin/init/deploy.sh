@@ -1,6 +1,6 @@
 #!/bin/sh
-# Copies each host's folder to that host by ssh, and runs its install.sh there. A user other than root needs sudo
-# without a password.
+# Copies each host's folder to that host by ssh, and runs its install.sh there. The package of `makoredis init
+# --package` goes with it. A user other than root needs sudo without a password.
 #
 #   deploy.sh [USER@]HOST...
 set -eu
@@ -10,10 +10,13 @@ for target; do
     [ -f "./${target#*@}/install.sh" ] || { echo "deploy.sh: $PWD has no folder for $target" >&2; exit 2; }
 done
 
+package=
+[ ! -f package.tar.gz ] || package="-C .. package.tar.gz programs.sh"
 status=0
 for target; do
     echo "== $target"
-    tar -C "./${target#*@}" -cf - . | ssh -- "$target" '
+    # shellcheck disable=SC2086
+    tar -C "./${target#*@}" -cf - . $package | ssh -- "$target" '
         set -e
         folder=$(mktemp -d)
         trap "rm -rf $folder" EXIT

@@ -1,7 +1,7 @@
 """The folder of `makoredis init`, with a subfolder for the operator and one for each host.
 
-Only the certificates and the lists of hosts are ever replaced. Any other file is written if it is missing, so it keeps
-the operator's edits. Each change can be repeated after an interruption.
+Only the certificates, the lists of hosts, and the package with its scripts are ever replaced. Any other file is written
+if it is missing, so it keeps the operator's edits. Each change can be repeated after an interruption.
 """
 
 import os
@@ -24,6 +24,8 @@ from makoredis.client.wire import Address, Failed, Refused, Wire
 
 OPERATOR = "operator"
 DEPLOY = "deploy.sh"
+PROGRAMS = "programs.sh"
+PACKAGE = "package.tar.gz"
 HOSTS_MIN = 3
 CHECK_SECONDS = 5.0
 _PRIVATE = 0o600
@@ -53,7 +55,7 @@ class Plan(msgspec.Struct):
         return [*dict.fromkeys([*self.zones, self.archiver])]
 
 
-def create(path: Path, plan: Plan) -> "Folder":
+def create(path: Path, plan: Plan, package: Path | None = None) -> "Folder":
     """Writes a new folder, whole or not at all. Raises: Failed, OSError."""
     if os.path.lexists(path):
         raise Failed(f"{path} exists, and nothing is overwritten; name another folder, or use --add or --renew")
@@ -64,19 +66,21 @@ def create(path: Path, plan: Plan) -> "Folder":
         "masterauth": secrets.token_hex(32) + "\n",
         "archive.key": secrets.token_hex(32) + "\n",
         "prometheus.yml": contents.PROMETHEUS,
-        "alerts.yml": _shipped("conf/deploy/alerts.yml"),
+        "alerts.yml": shipped("conf/deploy/alerts.yml"),
     }
     for name, user in _PROFILES.items():
         own[f"{name}.profile"] = contents.profile(plan.zones, user, passwords[user])
     path.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".makoredis-init-", dir=path.parent) as temporary:
         new = Path(temporary, "new")
-        _add_files(new, {DEPLOY: _shipped(f"init/{DEPLOY}")})
+        _add_files(new, {DEPLOY: shipped(f"init/{DEPLOY}")})
         (new / DEPLOY).chmod(0o700)
         _add_files(new / OPERATOR, own)
         for host in plan.zones:
             _add_files(new / host, {"users.acl": contents.users(passwords)})
         Folder(new).write_hosts(plan.hosts())
+        if package is not None:
+            Folder(new).set_package(package)
         new.rename(path)
     sync_directory(path.parent)
     return Folder(path)
@@ -124,6 +128,14 @@ class Folder:
         (self.path / self.plan.archiver / _ARCHIVE_UNIT).unlink(missing_ok=True)
         self.plan.archiver = host
         self.write_hosts([host])
+
+    def set_package(self, package: Path) -> None:
+        """Has `deploy.sh` install this package. The scripts are renewed, because those of 0.10.0 know no package."""
+        replace_file(self.path / PROGRAMS, shipped(f"init/{PROGRAMS}"), _PRIVATE)
+        replace_file(self.path / PACKAGE, package.read_bytes(), _PRIVATE)
+        for host in self.plan.hosts():
+            replace_file(self.path / host / "install.sh", shipped("init/install.sh"), _PRIVATE)
+        replace_file(self.path / DEPLOY, shipped(f"init/{DEPLOY}"), 0o700)
 
     def renew(self) -> None:
         self._issue(self.plan.hosts())
@@ -174,18 +186,18 @@ class Folder:
 
     def _files_of(self, host: str) -> dict[str, str | bytes]:
         plan = self.plan
-        found: dict[str, str | bytes] = {"install.sh": _shipped("init/install.sh"), "origin": plan.origin + "\n"}
+        found: dict[str, str | bytes] = {"install.sh": shipped("init/install.sh"), "origin": plan.origin + "\n"}
         if host in plan.zones:
             found["masterauth"] = (self._own / "masterauth").read_bytes()
             found["users.acl"] = ""  # a later host takes the cluster's users
             found["requirepass"] = self._password("admin") + "\n"
             found["makoredis.yml"] = contents.configuration(host, plan.zones[host], plan.maxmemory)
             found["makoredis.env"] = contents.node_environment(plan.zones)
-            found[_NODE_UNIT] = _shipped(f"conf/deploy/{_NODE_UNIT}")
+            found[_NODE_UNIT] = shipped(f"conf/deploy/{_NODE_UNIT}")
         if host == plan.archiver:
             found["archive.key"] = (self._own / "archive.key").read_bytes()
             found["archive.env"] = contents.archive_environment(plan.zones, self._password("archive"), plan.archive)
-            found[_ARCHIVE_UNIT] = _shipped(f"conf/deploy/{_ARCHIVE_UNIT}")
+            found[_ARCHIVE_UNIT] = shipped(f"conf/deploy/{_ARCHIVE_UNIT}")
             if plan.archive.startswith("/") and not Path(plan.archive).is_relative_to(contents.ARCHIVE_FOLDER):
                 found["place.conf"] = contents.archive_drop_in(plan.archive)
         return found
@@ -201,7 +213,7 @@ def _encoded(plan: Plan) -> bytes:
     return msgspec.json.format(msgspec.json.encode(plan)) + b"\n"
 
 
-def _shipped(name: str) -> bytes:
+def shipped(name: str) -> bytes:
     return files("makoredis.admin").joinpath(name).read_bytes()
 
 

@@ -1,6 +1,7 @@
 #!/bin/sh
 # Installs this folder on its host, and starts the services that are not enabled yet. Run it as root.
 # It replaces only the certificates, which the services load by themselves. It restarts nothing.
+# A package is unpacked beside any earlier version, and is used at once only by a host without enabled services.
 set -eu
 cd "$(dirname "$0")"
 etc=/etc/makoredis units=/etc/systemd/system
@@ -18,8 +19,8 @@ user() { id "$1" >/dev/null 2>&1 || useradd --system --user-group --no-create-ho
 start() { systemctl is-enabled --quiet "$1" || systemctl enable --now --no-block "$1"; }
 
 [ "$(id -u)" = 0 ] || fail "run this as root"
-[ -x /usr/local/bin/makoredis ] && [ -x /usr/local/bin/makoctl ] ||
-    fail "install makoredis first, with makoredis and makoctl in /usr/local/bin"
+[ -f package.tar.gz ] || { [ -x /usr/local/bin/makoredis ] && [ -x /usr/local/bin/makoctl ]; } ||
+    fail "install makoredis first, with makoredis and makoctl in /usr/local/bin; or run makoredis init --package FILE"
 if ! cmp -s origin $etc/origin; then
     remedy="stop and disable its services, and move that folder and /var/lib/makoredis* away"
     [ -z "$(ls -A -I origin.new $etc 2>/dev/null)" ] ||
@@ -32,6 +33,14 @@ if ! cmp -s origin $etc/origin; then
     name=$(sed -n 's/^ *announce_host: "\([^:]*\)"$/\1/p' makoredis.yml 2>/dev/null || true)
     [ -z "$name" ] || getent ahostsv4 "$name" >/dev/null ||
         fail "$name has no IPv4 address here; give it one, or name the hosts by their addresses"
+fi
+if [ -f package.tar.gz ]; then
+    release=$(sh programs.sh unpack <package.tar.gz)
+    if ! systemctl is-enabled --quiet makoredis@node && ! systemctl is-enabled --quiet makoredis-archive; then
+        sh programs.sh link "$release"
+    elif [ "$(readlink /usr/local/bin/makoredis)" != "$release/bin/makoredis" ]; then
+        echo "unpacked $release; the services keep their version until makoredis restart --package"
+    fi
 fi
 /usr/local/bin/makoredis --version
 

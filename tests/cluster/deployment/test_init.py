@@ -87,6 +87,7 @@ class Operator:
 def test_five_commands_make_a_cluster_that_outlives_a_host_and_its_authority(machines):
     operator, page = Operator(machines), (ROOT / "docs/production.md").read_text("utf-8")
     (recipe,) = re.findall(r"```\n(makoredis init .*?)```", page, re.DOTALL)
+    recipe = re.sub(r" --package \S+", "", recipe)  # these hosts have makoredis; test_restart_command.py has bare ones
     *steps, check = re.sub(r"db([123])", lambda match: "abc"[int(match[1]) - 1], recipe).splitlines()
     assert len(steps) < 5
     for line in steps:

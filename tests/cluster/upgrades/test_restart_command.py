@@ -1,0 +1,125 @@
+"""`makoredis restart` upgrades a cluster of the last release under load, by OpenSSH. A stand-in plays systemd.
+
+The package runs the present sources. MAKOREDIS_PACKAGE names a real one to take instead.
+"""
+
+import os
+import shutil
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+from threading import Event
+
+import pytest
+
+from makoredis.version import PREVIOUS_VERSION, VERSION
+from tests.cluster.deployment.test_init import FOLDER, Operator, machines
+from tests.cluster.processes import ROOT, WAIT_SECONDS, wait_for
+from tests.cluster.release import LAST_RELEASE
+from tests.cluster.upgrades.test_release import sources_of
+from tests.unit.admin.test_restart import write_package
+
+__all__ = ["machines"]
+pytestmark = pytest.mark.release
+LOAD = """
+import os, time, redis
+profile = dict(line.strip().split("=", 1) for line in open("makoredis-cluster/operator/app.profile"))
+tls = {"ssl": True, "ssl_ca_certs": "makoredis-cluster/operator/ca.crt", "socket_timeout": 30}
+sentinel = redis.Sentinel([(host, 26379) for host in "abc"], sentinel_kwargs=tls)
+retry = redis.Redis().get_retry()  # that of an ordinary client
+client = sentinel.master_for("makoredis", username="app", password=profile["MAKOREDIS_PASSWORD"], retry=retry, **tls)
+count = 0
+while not os.path.exists("stop"):
+    client.sadd("acknowledged", count)
+    count += 1
+    time.sleep(0.02)
+assert client.scard("acknowledged") == count > 0
+"""
+
+
+@contextmanager
+def systemd(machines):
+    def serve():
+        while not is_done.wait(0.1):
+            for machine in machines.values():
+                machine.serve_restarts()
+
+    is_done = Event()
+    with ThreadPoolExecutor() as pool:
+        serving = pool.submit(serve)
+        try:
+            yield
+        finally:
+            is_done.set()
+            serving.result()
+
+
+def packages(machines, folder):
+    """Returns a package that works, and one whose node does not start."""
+    scripts = {name: machines["d"].path(f"/usr/local/bin/{name}").read_text() for name in ("makoredis", "makoctl")}
+    good = os.environ.get("MAKOREDIS_PACKAGE") or write_package(folder / "good.tar.gz", **scripts)
+    return Path(good).absolute(), write_package(folder / "bad.tar.gz", makoredis='#!/bin/sh\n[ "$1" = --version ]\n')
+
+
+def start(operator, *words, **streams):
+    return subprocess.Popen([operator.own.root / "enter", *map(str, words)], cwd=operator.own.root, **streams)
+
+
+def versions(operator):
+    return {node["client_address"][0]: node["version"] for node in operator.await_health("abc")["nodes"]}
+
+
+@pytest.mark.skipif(not Path("/usr/sbin/sshd").exists(), reason="needs OpenSSH's server")
+def test_an_upgrade_rolls_back_a_bad_package_and_continues_after_a_kill(machines, tmp_path, tmp_path_factory):
+    operator, (good, bad) = Operator(machines), packages(machines, tmp_path)
+    subprocess.run(["ssh-keygen", "-qt", "ed25519", "-N", "", "-f", tmp_path / "key"], check=True)
+    # The units' users cannot enter pytest's folders.
+    old, present = sources_of(LAST_RELEASE, tmp_path_factory), operator.own.path("/usr/local/bin/makoredis").read_text()
+    for machine in (machines[name] for name in (*"abc", "operator")):
+        shutil.copytree(old, machine.path("/opt/old"))
+        for script in (machine.path(f"/usr/local/bin/{name}") for name in ("makoredis", "makoctl")):
+            script.write_text(script.read_text().replace(f"={ROOT}:", "=/opt/old:"))
+        machine.use_openssh(tmp_path / "key")
+    operator.run("makoredis init --hosts a,b,c")
+    operator.deploy("abc")
+    assert set(versions(operator).values()) == {PREVIOUS_VERSION}
+    operator.own.path("/usr/local/bin/makoredis").write_text(present)
+    ids = {node["client_address"][0]: node["id"] for node in operator.ctl("status")["nodes"]}
+    operator.ctl(f"transfer {ids['a']} --shard all")
+
+    with systemd(machines), start(operator, sys.executable, "-c", LOAD) as load:
+        try:
+            assert "b, which runs its old one again" in operator.run(f"makoredis restart --package {bad}", 1)
+            assert set(versions(operator).values()) == {PREVIOUS_VERSION}
+            with start(operator, "makoredis", "restart", "--package", good) as killed:
+                link = machines["c"].path("/usr/local/bin/makoredis")
+                wait_for(lambda: link.is_symlink() or killed.poll() is not None, "c has its turn", 4 * WAIT_SECONDS)
+                killed.kill()
+            time.sleep(1)
+            output = operator.run(f"makoredis restart --package {good}")
+            assert [line[0] for line in output.splitlines() if ": restarting the" in line] == ["c", "a", "c"], output
+            assert "finalize" in output and set(versions(operator).values()) == {VERSION}
+        finally:
+            operator.own.path("stop").touch()
+    assert load.returncode == 0, "no error has reached the client, and no write is lost"
+
+    machines["b"].kill("makoredis@node")
+    assert "Nothing was restarted" in operator.run("makoredis restart", 1)
+
+
+def test_three_bare_hosts_become_a_cluster(machines, tmp_path):
+    operator, (good, bad) = Operator(machines), packages(machines, tmp_path)
+    for host in "abc":
+        for name in ("makoredis", "makoctl"):
+            machines[host].path(f"/usr/local/bin/{name}").unlink()
+    operator.run(f"makoredis init --hosts a,b,c --package {good}")
+    operator.deploy("abc")
+    assert set(versions(operator).values()) == {VERSION}
+    first = machines["a"].path("/usr/local/bin/makoredis").readlink()
+    operator.run(f"makoredis init --package {bad}")
+    assert "keep their version" in operator.run(f"{FOLDER}/deploy.sh a")
+    assert machines["a"].path("/usr/local/bin/makoredis").readlink() == first
+    assert len([*machines["a"].path("/opt").glob("makoredis-*")]) == 2
