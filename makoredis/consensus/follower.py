@@ -69,6 +69,7 @@ def on_heartbeat(state: RaftState, sender: NodeId, message: Heartbeat) -> None:
         state.supported_index = message.supported
         support.count(state)
     if message.round:
+        state.durable_index = message.durable
         state.send(sender, HeartbeatResponse(state.term, message.round, 0, state.synced_index))
 
 

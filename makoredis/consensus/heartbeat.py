@@ -7,7 +7,7 @@ began, however long answer or heartbeat were under way.
 from makoredis.base.ids import Index, NodeId
 from makoredis.consensus.core import Outgoing
 from makoredis.consensus.messages import Heartbeat
-from makoredis.consensus.quorum import has_quorum
+from makoredis.consensus.quorum import has_quorum, quorum_value
 from makoredis.consensus.state import RaftState
 
 PATIENCE_TIMEOUTS_MAX = 60
@@ -25,12 +25,25 @@ def broadcast(state: RaftState) -> int:
     round_ticks[state.round] = state.now
     while round_ticks[oldest := next(iter(round_ticks))] < state.now - state.config.election_ticks:
         del round_ticks[oldest]
+    state.durable_index, last_index = _durable_index(state), state.log.last_index
     if not state.is_held:
         for node, progress in state.peers.items():
             known = min(state.log.commit_index, progress.match_index)
             progress.commit_sent = known
-            state.send(node, Heartbeat(state.term, known, state.round, state.log.last_index))
+            state.send(node, Heartbeat(state.term, known, state.round, last_index, durable=state.durable_index))
     return state.round
+
+
+def _durable_index(state: RaftState) -> Index | None:
+    """Returns how far a quorum has synced the log, or None if every member syncs before it acknowledges."""
+    own, peers = state.synced_index, state.peers
+    if state.is_only_voter or (own is None and all([each.synced_index is None for each in peers.values()])):  # noqa: C419
+        return None
+    synced: dict[NodeId, int] = {state.node: state.own_match if own is None else own}
+    for node, progress in peers.items():
+        if progress.acknowledged_round > 0:
+            synced[node] = progress.match_index if progress.synced_index is None else progress.synced_index
+    return Index(max(state.durable_index or 0, quorum_value(state.configuration, synced, 0)))
 
 
 def has_live_quorum(state: RaftState) -> bool:

@@ -81,6 +81,8 @@ class Heartbeat(Wire, tag=7):
     """Unused; it keeps the place of the later field."""
     supported: Index = Index(0)
     """Up to here the log is on enough disks to be chosen with this receiver's (`support`); 0: nothing is said."""
+    durable: Index | None = None
+    """With a round: up to here a quorum has synced the log; None: all that is committed. 0.10.0 skips this field."""
 
 
 class HeartbeatResponse(Wire, tag=8):

@@ -62,6 +62,7 @@ def on_quiesce(state: RaftState, sender: NodeId, message: Quiesce) -> None:
     hear_leader(state, sender)
     if state.log.last_index == message.last_index and state.installing is None:
         state.log.commit_to(message.last_index)
+        state.durable_index = None if state.durable_index is None else message.last_index
         state.is_quiesced = True
 
 
@@ -87,6 +88,8 @@ def _is_idle(state: RaftState) -> bool:
     if state.transfer_to is not None or state.waiting_reads or state.change_pending or _is_to_hand_over(state):
         return False
     if not log.last_index == log.commit_index == state.own_match == log.applied_index:
+        return False
+    if state.durable_index is not None and state.durable_index < log.last_index:  # only heartbeats bring that news
         return False
     return all(
         progress.match_index == log.last_index

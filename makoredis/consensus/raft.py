@@ -226,7 +226,15 @@ class Raft:
 
     def synced(self, index: Index) -> None:
         """Says up to where a power cut would leave the log, where that is less than was `persisted`."""
-        self.state.synced_index = index
+        state = self.state
+        if state.synced_index is None and state.durable_index is None:  # until a leader has said more
+            state.durable_index = Index(0)
+        state.synced_index = index
+
+    def is_durable(self, index: int) -> bool:
+        """Returns whether a committed entry is known to survive a power cut of all members."""
+        durable = self.state.durable_index
+        return durable is None or index <= durable or self.state.is_only_voter
 
     def prefer(self, node: NodeId | None) -> None:
         """Who is to lead from now on whenever it can (`CoreConfig.preferred`)."""

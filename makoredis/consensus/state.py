@@ -185,6 +185,8 @@ class RaftState:
         self.is_role_changed = True
         self.synced_index: Index | None = None
         """What the driver has said in `Raft.synced`."""
+        self.durable_index: Index | None = None
+        """Up to here no power cut takes the log from a quorum, as the leader last said; None: all that is committed."""
         self.replicate_pending = False
         """Leader: some follower may have something to be sent."""
         self.checkpoint_index = base.index

@@ -8,6 +8,7 @@ import pytest
 from makoredis.base.errors import Fatal
 from makoredis.client.wire import Wire
 from makoredis.cluster.checkpoints.capture import Capture
+from makoredis.consensus.raft import Raft
 from makoredis.placement.model import Labels
 from makoredis.server.execute.snapshot_reads import SnapshotReads
 from makoredis.server.notify.feed import Feed
@@ -331,7 +332,8 @@ def test_with_interval_a_node_is_repaired_whose_checkpoint_has_what_a_majority_h
         _stop_periodic_syncs(run, others)
         for number in range(20):
             ask(ahead, f"SET {number} lost")
-        ask(ahead, "SAVE")
+        with patch.object(Raft, "is_durable", return_value=True):  # as 0.10.0 has written checkpoints
+            ask(ahead, "SAVE")
         for node in (ahead, *others):
             node.kill()
         for node in others:
@@ -345,6 +347,48 @@ def test_with_interval_a_node_is_repaired_whose_checkpoint_has_what_a_majority_h
         run.insist(lambda: ask(ahead, "READONLY", "DBSIZE") == 1 + later_writes, "the node has the others' data")
 
     tell(f"lists,{rows},durability=interval,prefer_spread_leaders=False", story)
+
+
+def _power_cut_behind_a_checkpoint(rows, is_leader):
+    """A node's checkpoint begins at a synced entry, and captures a later write, which the majority then loses."""
+
+    def story(run, ahead, *others):
+        leader = ahead if is_leader else others[0]
+        _lead_all(run, leader)
+        ask(leader, "SET key kept")
+        run.driver.sleep(2)
+        _stop_periodic_syncs(run, others)
+        with patch.object(Capture, "is_held", return_value=True):
+            ask(ahead, "BGSAVE")
+            run.driver.sleep(0.3)
+            ask(leader, "SET key lost")
+            run.driver.sleep(0.3)
+        run.driver.sleep(1.5)
+        for node in (ahead, *others):
+            node.kill()
+        for node in others:
+            node.cut_power(SimpleNamespace(choice=max, randint=max))
+            node.start()
+        run.insist(lambda: ask(others[0], "SET later 1"), "a write works")
+        ahead.start()
+        run.await_health()
+        run.insist(lambda: ask(ahead, "READONLY", "GET later"), "the node follows")
+        assert [ask(node, "READONLY", "GET key") for node in (ahead, *others)] == [b"kept"] * 3, "replicas differ"
+        ask(ahead, "SET key synced", "SAVE")
+
+    tell(f"lists,{rows},durability=interval,prefer_spread_leaders=False", story)
+
+
+@pytest.mark.parametrize("rows", ["nodes=3", "nodes=3,consensus=paxos"])
+@pytest.mark.parametrize("is_leader", [False, True], ids=["follower", "leader"])
+def test_with_interval_a_checkpoint_has_no_write_that_a_majority_can_lose(rows, is_leader):
+    _power_cut_behind_a_checkpoint(rows, is_leader)
+
+
+def test_mutation_checkpoint_before_sync_is_noticed(monkeypatch):
+    monkeypatch.setattr(Raft, "is_durable", lambda *_: True)
+    with pytest.raises(AssertionError, match="replicas differ"):
+        _power_cut_behind_a_checkpoint("nodes=3", is_leader=False)
 
 
 @pytest.mark.sample(4)

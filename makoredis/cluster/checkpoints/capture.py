@@ -100,6 +100,8 @@ class Capture:
         self.increment = increment
         self.said_ts = 0 if before is None else before.rows_ts
         """How new rows may be, as the checkpoint on the disk says."""
+        self.shown = (-1, 0)
+        """A `rows_ts` that was found settled, and an index up to which the log has all that such rows show."""
         self.batches: deque[Ops] = deque()
         """Not handed to the disk yet."""
         self.batch_bytes = 0

@@ -3,7 +3,8 @@
 Keys are captured, in slices of time, while transactions go on; each row says up to which timestamp it goes.
 Until everything up to the highest of them is chosen and decided, something in a row could turn out to be void. Below,
 that is called the watermark; a shard that is down delays it by seconds only (`makoredis.txn.replica.stragglers`). If a
-leader takes something back, or a leadership begins or ends meanwhile, it begins anew.
+leader takes something back, or a leadership begins or ends meanwhile, it begins anew. With `durability: interval`, the
+watermark includes that a majority has synced those entries: a row cannot be taken back when its entry is overwritten.
 
 * A *full* checkpoint writes all keys as a new state beside the one before. The last batch, which makes it valid, waits
   for the watermark. It is a shard's first one, the one after a full one that was given up, and when more keys have
@@ -477,11 +478,17 @@ class ShardCheckpointer:
         return capture.is_held(self._captured_bytes_max())
 
     def _is_final(self, capture: Capture) -> bool:
-        """Whether nothing in its rows can turn out to be void."""
+        """Whether nothing in its rows can turn out to be void, or be lost by a majority in a power cut."""
         local = capture.local
         if self.has_markers and local.ts < capture.rows_ts:
             return False
-        return is_settled(capture.rows_ts, local.ts, local.complete_to, self.replica.snapshot.knowledge)
+        if not is_settled(capture.rows_ts, local.ts, local.complete_to, self.replica.snapshot.knowledge):
+            return False
+        if len(self.replica.snapshot.knowledge.shards) > 1:  # their replicas sync every write (docs/adr/0236)
+            return True
+        if capture.shown[0] != capture.rows_ts:
+            capture.shown = capture.rows_ts, replica_of(local).index
+        return self.replica.core.is_durable(capture.shown[1])
 
     def _hand_over(self, capture: Capture, may_write: Callable[[], bool]) -> bool:
         """Hands batches to the disk, as many as it may take now. Returns False if they have to wait for more than that.

@@ -24,7 +24,7 @@ from makoredis.consensus.types import Configuration, Entry, EntryKind, Role, Sna
 from tests.unit.consensus.bench import Bench, configuration
 
 IMAGE = b"abcdefghij"
-SELDOM_SAID = ("supported", "patience", "synced")
+SELDOM_SAID = ("supported", "patience", "synced", "durable")
 """Fields that are left out when they are 0."""
 
 
