@@ -153,6 +153,7 @@ NOT_DRAWN = {
     """,
     "It changes only reports, or how the process runs.": """
         latency-* slowlog-* loglevel redis-version daemonize server_cpulist http_api http-api aof-load-truncated
+        archive-expected
     """,
     "It is an argument's default, which the model would get from the same code.": """
         bf-* cf-* ts-* search-* stream-idmp-*
