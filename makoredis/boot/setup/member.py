@@ -19,7 +19,7 @@ import msgspec
 
 from makoredis.base.addresses import PORT_MAX, Address, family_of, is_loopback, locate
 from makoredis.base.config import PEER_PORT_OFFSET, ConfigError, FileConfig, NodeConfig, checked_key
-from makoredis.base.errors import ClientError
+from makoredis.base.errors import ClientError, StorageError
 from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId
 from makoredis.boot.setup.settings import configure, node_settings, with_security
@@ -27,8 +27,9 @@ from makoredis.cluster.settings import Invitation, NodeSettings, SharedKeys
 from makoredis.cluster.topology.joining import DEFAULT_REPLICATION_FACTOR, Roster
 from makoredis.server.config.config import Config
 from makoredis.server.net.peer_guard import exposure
+from makoredis.server.state.lineage import grown_id
 from makoredis.storage.bad_sectors import read_with_zeros
-from makoredis.storage.directory import MEMBER_FILE, DataDirectory, has_data, old_places
+from makoredis.storage.directory import MEMBER_FILE, DataDirectory, has_data, old_places, read_identity
 from makoredis.storage.errors import Damaged
 
 LOOPBACK = "127.0.0.1"
@@ -360,10 +361,12 @@ def _as_member(
     """Records that a standalone node is a member from now on, and returns its settings. Raises: ClientError."""
     try:
         member = msgspec.structs.replace(first, host=first.host or host, peer_port=peer_port_of(node, config, port))
+        if (identity := read_identity(Path(config.directory))) is not None:
+            member.cluster_id = grown_id(identity.directory_id, first.cluster_id)
         settings = _member_settings(_with_keys(file, member), node, config, member, port)
         check_free(listen_host(member, config), member.peer_port, "for other nodes", "; restart it with --peer-port N")
         _write(Path(config.directory), member)
-    except ConfigError as error:
+    except (ConfigError, StorageError) as error:
         raise ClientError(f"ERR the member {error}") from None
     except OSError as error:
         raise ClientError(f"ERR the member cannot write {MEMBER_FILE}: {error.strerror}") from None
