@@ -5,6 +5,7 @@ Until everything up to the highest of them is chosen and decided, something in a
 that is called the watermark; a shard that is down delays it by seconds only (`makoredis.txn.replica.stragglers`). If a
 leader takes something back, or a leadership begins or ends meanwhile, it begins anew. With `durability: interval`, the
 watermark includes that a majority has synced those entries: a row cannot be taken back when its entry is overwritten.
+Left out: that wait under `maxmemory` or with cold values, which needs a way to ask the other replicas for a sync.
 
 * A *full* checkpoint writes all keys as a new state beside the one before. The last batch, which makes it valid, waits
   for the watermark. It is a shard's first one, the one after a full one that was given up, and when more keys have
@@ -486,6 +487,8 @@ class ShardCheckpointer:
             return False
         if len(self.replica.snapshot.knowledge.shards) > 1:  # their replicas sync every write (docs/adr/0236)
             return True
+        if local.space.config.maxmemory_bytes or local.space.config.cold_values:
+            return True  # writers may wait for these rows, and one buffer for each second's sync would starve them
         if capture.shown[0] != capture.rows_ts:
             capture.shown = capture.rows_ts, replica_of(local).index
         return self.replica.core.is_durable(capture.shown[1])
