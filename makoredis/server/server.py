@@ -349,6 +349,8 @@ class Server(Stages):
         """Has the stages take over the parameters."""
         self.standby.configure(self.settings.local.standby_mark())
         self.conditions.note_copies(self.settings.local.takeovers())
+        for session in [each for each in self.clients.by_id.values() if self.conditions.is_fenced(each)]:
+            self.clients.close_now(session, "its copy has another token now")
         self.pause.follow(self.settings.local.pause())
         self.accounts.configure()
         self.requests.configure()

@@ -157,7 +157,7 @@ def _attach(server: "Server", session: Session, token: bytes, *, for_standby: bo
     """Makes a connection the writer of a copy. Only the right to MAKO STANDBY lets a client write to a standby."""
     if not token or for_standby != (server.standby.mark is not None) or not server.conditions.accepts(token):
         raise ClientError(FENCED if for_standby else OUTDATED_TOKEN)
-    session.copy_token = token
+    session.write_copy(token)
     return OK
 
 

@@ -82,10 +82,8 @@ class Requests:
         self.configure()
 
     def configure(self) -> None:
-        """Applies `request-timeout-ms` to transactions over several shards, and disconnects fenced writers."""
+        """Applies `request-timeout-ms` to transactions over several shards."""
         self.shards.coordinator.timeouts.give_up_after_us = int(self.config.request_timeout_seconds * 1e6)
-        for session in [each for each in self.clients.by_id.values() if self.leader.conditions.is_fenced(each)]:
-            self.clients.close_now(session, "its copy has another token now")
 
     def in_flight(self) -> list[Session]:
         return [session for session in self.waits.requesting() if session.request.state is not State.IDLE]

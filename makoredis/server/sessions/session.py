@@ -54,6 +54,10 @@ class Session(Client):
         """Why it has ended. No stage knows it any more, though its connection may still send what is owed."""
         self.request = ClientRequest(id, self.caller, self)
 
+    def write_copy(self, token: bytes) -> None:
+        """Makes the client the writer of an inbound copy, for as long as this token is current."""
+        self.copy_token = token
+
     def _changed(self) -> None:
         super()._changed()
         self.request.set_context(self.database, self.protocol, self.caller)

@@ -33,7 +33,7 @@ from makoredis.server.sessions.session import Session
 from makoredis.server.settings.local import LocalSettings
 from makoredis.server.settings.model import REQUIREPASS
 from makoredis.server.state.conditions import Conditions
-from makoredis.server.state.takeovers import TAKEOVERS
+from makoredis.server.state.takeovers import TAKEOVERS, Takeover
 from makoredis.server.stats.counters import Stats
 from makoredis.server.transfer.memory_copy import MemoryCopy
 from makoredis.storage.disk import Durability
@@ -95,7 +95,7 @@ class _Backup:
     """The beginning of the file, until the client has it."""
     crc: int = 0
     frames: int = 1
-    takeovers: bytes = b""
+    copies: list[Takeover] = field(default_factory=list)
     """These were under way at the beginning. They may end between the backup's moment and its head."""
 
 
@@ -166,15 +166,10 @@ class Backups:
             wanted.setdefault(self._source_of(shard), []).append(shard)
         version, deadline = shards.slots.set.version, node.now() + BEGIN_SECONDS
         backup = self._backups[session.id] = _Backup(next(self._numbers), session, version, list(wanted), deadline)
-        backup.takeovers = self._unfinished_copies()
+        backup.copies = self._conditions.copies()
         self._clients.waits.hold(session)
         for source, numbers in wanted.items():
             self._ask(backup, source, Freeze(numbers))
-
-    def _unfinished_copies(self) -> bytes:
-        """Returns their encoded records, also a standby's, which the settings lack."""
-        is_stored = self._conditions.standby_copy() is None
-        return self._settings.takeovers() if is_stored else wire_encode(self._conditions.copies())
 
     def _source_of(self, shard: ShardId) -> NodeId:
         shards = self._node.shards
@@ -269,13 +264,14 @@ class Backups:
             self._fail(backup, "TRYAGAIN a shard is being added or removed")
             return
         is_behind = not node.settings.is_witness and definitions.ts < definitions.knowledge.global_ts
+        is_behind = is_behind or node.shards.authority.is_behind()  # it may lack the record of a copy
         if is_behind or definitions.outvoted or not node.has_definitions():
             self._fail(backup, "TRYAGAIN this replica has not caught up yet")
             return
         parts = [part for each in covered for part in each.parts]
         space, is_sole = node.definitions(), len(parts) == 1
         shared, stated = self._settings.for_backup(), self._settings.stated
-        copies = backup.takeovers or self._unfinished_copies()
+        copies = backup.copies + [each for each in self._conditions.copies() if each not in backup.copies]
         head = BackupHead(
             version=FORMAT_VERSION,
             software=VERSION,
@@ -291,7 +287,7 @@ class Backups:
             facts=[fact for each in covered for fact in each.facts],
             libraries=dict(space.libraries),
             catalog=dict(space.catalog),
-            settings=shared | ({TAKEOVERS: [copies]} if copies else {}),
+            settings=shared | ({TAKEOVERS: [wire_encode(copies)]} if copies else {}),
             level=node.levels.active,
             file_settings={key: stated[key] for key in stated if key not in shared and key != REQUIREPASS},
         )
