@@ -9,8 +9,18 @@ from makoredis.data.values.bloom_filter import BloomFilter
 from tests.swarm.commands import TYPED
 from tests.swarm.rollbacks import NOW_MS, Rollbacks, Run, rest, run_seed
 
-SELDOM_DRAWN = [
-    "RPUSH k a b a c; LREM k 1 a; LINSERT k BEFORE b x; LSET k 0 y",
+FIXED = [
+    "SET k a; APPEND k b; SETRANGE k 1 cd; EXPIRE k 50; COPY k copy; DEL k; SWAPDB 0 1; SWAPDB 0 1; FLUSHDB",
+    "PFADD k a; PFADD k b; PFADD k c",
+    "RPUSH k a b a c; LREM k 1 a; LINSERT k BEFORE b x; LSET k 0 y; LPOP k 2",
+    "HSET k a 1 b 2; HSET k a 3; HEXPIRE k 50 FIELDS 1 a; HDEL k a",
+    "SADD k a b; SADD k c; SREM k a; ZADD z 1 a 2 b 3 c 4 d; ZREM z a; ZREMRANGEBYRANK z 0 1",
+    "XADD k 1 f v; XADD k 2 f v; XGROUP CREATE k g 0; XREADGROUP GROUP g c STREAMS k >; XACK k g 1; XSETID k 5; "
+    "XTRIM k MAXLEN 1; RENAME k new; XADD new 6 f v",
+    'VADD k VALUES 2 1 2 a; VADD k VALUES 2 2 1 b; VSETATTR k a {"n":1}; VREM k a',
+    "BF.ADD k a; BF.ADD k b; CMS.INITBYDIM c 9 2; CMS.INCRBY c a 1; TOPK.RESERVE t 2; TOPK.ADD t a b c",
+    "TDIGEST.CREATE k; TDIGEST.ADD k 1 2; FT.SUGADD s a 1; FT.SUGADD s b 1; FT.SUGDEL s a",
+    'JSON.SET k $ {"a":[1],"s":"x"}; JSON.ARRAPPEND k $.a 2; JSON.STRAPPEND k $.s "y"',
     "XADD k 1 f v; XADD k 2 f v; XGROUP CREATE k g 0; XREADGROUP GROUP g c STREAMS k >; XNACK k g FAIL IDS 1 1-0; "
     "XDEL k 1; XDEL k 2; XGROUP DELCONSUMER k g c; XGROUP DESTROY k g",
     "XADD k IDMP p a * f v; XADD k IDMP p a * f v",
@@ -20,7 +30,7 @@ SELDOM_DRAWN = [
     'JSON.SET k $ [[1,2],{"a":[3,4],"b":5},6]; JSON.DEL k $..[0]; JSON.MERGE k $[0] {"a":null,"c":{"d":1}}',
     "FT.CREATE i SCHEMA n NUMERIC; FT.DROPINDEX i",
 ]
-"""Commands whose effects the random seeds may not reach."""
+"""With the effects below, these commands have every kind of effect, whatever the random seeds draw."""
 WITHOUT_COMMAND = [
     effects.SwapDatabases(0, 1),
     effects.PutLibrary(b"name", b"source"),
@@ -39,14 +49,21 @@ def run_fixed(seed, line):
         run.call(step) if isinstance(step, list) else run.access.apply(step)
         run.check_sharing()
         run.disturb()
+    run.migrate()
+    run.migrate()
     while run.points:
         run.roll_back()
     return run.seen
 
 
+@pytest.mark.parametrize("section", TYPED)
+def test_a_rollback_restores_the_keyspace_after_random_commands(section):
+    for seed in range(2):
+        run_seed(seed, section)
+
+
 def test_a_rollback_restores_the_keyspace_after_every_kind_of_effect():
-    seen = set().union(*[run_seed(seed, section) for section in TYPED for seed in range(3)])
-    seen.update(*[run_fixed(seed, line) for line in SELDOM_DRAWN for seed in range(4)])
+    seen = set().union(*[run_fixed(seed, line) for line in FIXED for seed in range(3)])
     assert set(get_args(effects.Effect)) - seen == {effects.Published, effects.Ordinal}  # these change nothing
 
 
