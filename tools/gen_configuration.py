@@ -149,7 +149,9 @@ MEANINGS = {
     "maxmemory": "Limit for the data. Above it, keys are evicted or writes that need memory get `-OOM`; 0 = no limit.",
     "maxmemory-clients": "Limit for all connections of a node, in bytes or percent of `maxmemory`. The largest are "
     "closed; 0 = no limit.",
-    "maxmemory-eviction-tenacity": "Time limit of one round of eviction: 10 is 0.5 ms per command, 100 is no limit.",
+    "maxmemory-eviction-tenacity": (
+        "Time limit of one round of eviction: 10 is 0.5 ms per command and 10 ms in all, 100 is no limit."
+    ),
     "cold-values": "`yes`: near `maxmemory`, rarely used values [stay on disk only](tuning.md#more-data-than-memory). "
     "`always` drops every value as soon as it may, for tests.",
     "unpacked-keys": "makoredis only: how many small keys stay [unpacked](tuning.md#packed-keys) on a node. A higher "

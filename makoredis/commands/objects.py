@@ -68,7 +68,7 @@ def object_encoding(access: Access, key: bytes) -> bytes | None:
     content = access.find(key)
     if isinstance(content, Cold) and content.size > 2 * _EMBEDDED_STRING_MAX and content.kind in (bytes, bytearray):
         return b"raw"
-    value = access.peek(key) if isinstance(content, Cold) else content
+    value = access.database.peek(key) if isinstance(content, Cold) else content
     if isinstance(value, Hash) and not value.form:  # the answer is kept in the value, so that must not be a copy
         value = access.database.get(key)
     return None if value is None else encoding_of(value, access.space.config)
@@ -78,7 +78,7 @@ def object_encoding(access: Access, key: bytes) -> bytes | None:
 def object_refcount(access: Access, key: bytes) -> int | None:
     value = access.find(key)
     if isinstance(value, Cold) and value.size <= _INTEGER_DIGITS_MAX:
-        value = access.peek(key)
+        value = access.database.peek(key)
     if value is None:
         return None
     number = parse_integer(value) if isinstance(value, bytes) else None

@@ -15,7 +15,7 @@ from makoredis.base.errors import ClientError, ReplyTooLong, TooLarge
 from makoredis.data import events
 from makoredis.data.deadlines import Deadlines
 from makoredis.data.effects import Delete, Effect, ExchangeDatabases, HashDelete, PutValue, Undo
-from makoredis.data.effects.base import Forget
+from makoredis.data.effects.base import Forget, put_back_record
 from makoredis.data.key_order import BUILD_STEP_KEYS, KeyOrder, KeyRange, Row
 from makoredis.data.keyspace import Cold, Content, Database, Keyspace, kind_of
 from makoredis.data.slot_table import SLOT_TABLE_DB
@@ -187,10 +187,10 @@ class Access:
         return value
 
     def find(self, key: bytes, *, is_use: bool = False) -> Content | None:
-        """The same as `peek`, or as `get`, but a value that is on disk stays there."""
+        """The same as `peek`, or as `get`, but a value that is on disk or in a page stays there, unexpanded."""
         database = self.database
-        if database.cold_count:
-            content = database.stored(key)
+        if database.cold_count > 0 or database.resting is not None:
+            content = database.head(key)
             if isinstance(content, Cold):
                 if not self.has_expired(key):
                     if is_use and not self.space.config.uses_are_changes:
@@ -414,7 +414,7 @@ class Access:
 
     def is_live(self, key: bytes) -> bool:
         """Whether a key that was met on such a walk is not past its deadline."""
-        return self.find(key) is not None
+        return not self.database.may_be_due(key, self.now_ms) or self.find(key) is not None
 
     # -- changing
 
@@ -470,9 +470,20 @@ class Access:
         """Deletes a key because its deadline has passed. On a replica only the leader's log may do that."""
         if not self.is_replica:
             self.apply(Delete(self.database.id, key))
-            self.database.forget_use(key)
-            self.space.expired_count += 1
-            self.notify(events.EXPIRED, b"expired", key)
+            self._note_expired(key)
+
+    def expire_page(self, keys: _Fields) -> None:
+        """Does the same for the keys that `Database.due_in_page` has just returned, with one change of their page."""
+        db, removed = self.database.id, self.database.remove_due_in_page(self.now_ms)
+        for at in range(len(keys)):
+            self.effects.append(Delete(db, keys[at]))
+            self.undo.append(put_back_record(db, keys[at], removed[at]))
+            self._note_expired(keys[at])
+
+    def _note_expired(self, key: bytes) -> None:
+        self.database.forget_use(key)
+        self.space.expired_count += 1
+        self.notify(events.EXPIRED, b"expired", key)
 
     def swap(self, first: int, second: int) -> None:
         """Exchanges two databases (SWAPDB)."""

@@ -11,8 +11,9 @@ Invariants:
 * Only effects change a database (`makoredis.data.effects`); `put` and `remove` are theirs.
 * A slot may have a `Cold` marker in place of a value. `get` is the way to the value, and `stored` shows either.
 * `counts` is the memory of all keys and values. A value is changed in place only after `edit` or `will_change`.
-* `get` and `edit` wake a key. `peek`, `read`, `stored` and `scan` return a copy of a resting value, which cannot be
-  changed. Keys come to rest only in `rest` and the loads, so a command may hold the values that it has got.
+* `get`, `edit` and `put` wake a key. `head`, `remove` and `set_deadline` do not even expand its value.
+  `peek`, `read`, `stored` and `scan` return a copy of a resting value, which cannot be changed.
+* Keys come to rest only in `rest` and the loads, so a command may hold the values that it has got.
 
 A slot is a plain dict until it holds `SLOT_KEYS_MAX` keys, which takes 16 million keys or one well-used `{tag}`. Then
 it becomes a `ScanDict`, so that SCAN can return its keys a few at a time.
@@ -35,8 +36,8 @@ from makoredis.data.key_order import KeyOrder
 from makoredis.data.listing import Listing
 from makoredis.data.markers import Cold, ColdSource, Marked
 from makoredis.data.resting.keys import RestingKeys, may_rest, usage_bytes
-from makoredis.data.resting.page import NEVER, deadline_at
-from makoredis.data.resting.records import is_copy
+from makoredis.data.resting.page import NEVER, deadline_at, name_at, with_deadline
+from makoredis.data.resting.records import Rested, is_copy
 from makoredis.data.resting.sums import Sums
 from makoredis.data.sampling import random_place
 from makoredis.data.sizes import DEADLINE_BYTES, USE_BYTES
@@ -44,7 +45,7 @@ from makoredis.data.slot_array import NO_KEYS, Content, Slot, SlotArray, put_in,
 from makoredis.data.slots import slot_of, tag_start
 from makoredis.data.tables import NO_ENTRIES, shrink
 from makoredis.data.tally import Tally, database_bytes
-from makoredis.data.uses import Uses, field_of
+from makoredis.data.uses import Uses, field_of, use_in
 from makoredis.data.values import Hash, List, Stream, Value
 from makoredis.data.values.scan_dict import ScanDict
 
@@ -54,11 +55,13 @@ COUNTED_USES_MAX: Final = 1 << 16
 WAKING_READS: Final = 16
 WAKING_OVERWRITES: Final = 64
 """One in this many uses of resting keys wakes its key. So a hot key soon wakes, and a pass over all keys wakes few."""
+WARM_MS: Final = 1000
+"""A read counts for that only if the key was used this recently. Waking and resting cost as much as several reads."""
 _NO_DEADLINES: Final = Deadlines()
 """The same as `NO_ENTRIES`."""
 _DATABASE_SLOTS: Final = (
-    "_census", "_expires", "_is_counted", "_last_key", "_last_value", "_resting", "_resting_uses", "_schedule",
-    "_size", "_slots", "_tag", "_tag_slot", "cold", "cold_bytes", "cold_count", "cold_size_max",
+    "_census", "_expires", "_is_counted", "_last_key", "_last_number", "_last_value", "_resting", "_resting_uses",
+    "_schedule", "_size", "_slots", "_tag", "_tag_slot", "cold", "cold_bytes", "cold_count", "cold_size_max",
     "disposal", "hash_deadlines", "id", "listing", "marked", "notes_uses", "order", "tally", "uses",
 )  # fmt: skip
 
@@ -96,6 +99,7 @@ class Database:
         self.notes_uses = True
         """False during a command of a client with NO-TOUCH."""
         self._last_key: bytes | None = None
+        self._last_number = 0
         self._last_value: Any = None
         """The latest result of `_awake`. Every change of a slot forgets it."""
         self._tag = b""
@@ -167,12 +171,14 @@ class Database:
     def read(self, key: bytes, now_ms: int, is_use: bool = True) -> Value | None:
         """Does the same as `peek`, and may note the use of a key that exists. Now and then it wakes the key."""
         resting = self._resting
-        value = self.get(key) if resting is None or self.uses.rng is not None else self._awake(key)
+        value = self.get(key) if resting is None else self._awake(key)
         if value is None and resting is not None and len(record := self._record(key)) > 0:
-            self._resting_uses += 1
-            if self._resting_uses % WAKING_READS != 0:
-                if is_use and self.notes_uses:
-                    resting.table.set_use_of_found(field_of(self.uses.at(now_ms)))
+            is_noted = is_use and self.notes_uses
+            is_warm = not is_noted or self.uses.time_in(use_in(record)) > now_ms - WARM_MS
+            self._resting_uses += 1 if is_warm else 0
+            if not is_warm or self._resting_uses % WAKING_READS != 0:
+                if is_noted:
+                    resting.table.set_use_of_found(field_of(self.uses.of_read(key, record, now_ms)))
                 return resting.copy_of(record)
             value = self.get(key)
         if is_use and value is not None:
@@ -192,7 +198,7 @@ class Database:
         content = value_in(slot, key)
         if isinstance(content, Cold):
             return self._load(key, content)
-        self._last_key, self._last_value = key, content
+        self._last_key, self._last_number, self._last_value = key, number, content
         return content
 
     def edit(self, key: bytes) -> Value | None:
@@ -213,7 +219,7 @@ class Database:
 
     def will_page(self, key: bytes) -> None:
         """To be called before a list or stream gets its first page."""
-        self._wake_for_change(key)
+        self._wake(key, False)
         value = self.stored(key)
         if isinstance(value, (List, Stream)) and not value.is_paged:
             self.tally.remove(key, value)
@@ -259,16 +265,22 @@ class Database:
         content = value_in(self._slots[slot_of(key)], key)
         return self._copy(key) if content is None else content
 
+    def head(self, key: bytes) -> Content | None:
+        """Does the same as `stored`, but returns a `Rested` in place of a resting value."""
+        resting = self._resting
+        if resting is None:
+            return self.stored(key)
+        content = value_in(self._slots[slot_of(key)], key) if self.cold_count > 0 else self._awake(key)
+        if content is None and len(record := self._record(key)) > 0:
+            return Rested(record, resting.compressor)
+        return content
+
     def deadline(self, key: bytes) -> int:
         """Returns when a key expires, in Unix milliseconds; 0 if it never does."""
         deadline_ms, resting = self._expires.get(key), self._resting
         if deadline_ms != 0 or resting is None or resting.table.deadline_count == 0:
             return deadline_ms
-        last_key = self._last_key
-        if last_key is not None and key == last_key and self._last_value is not None:
-            return 0
-        number = slot_of(key)
-        record = b"" if value_in(self._slots[number], key) is not None else resting.table.find(number, key)
+        record = self._record(key)
         return int(deadline_at(record, 0)) if len(record) > 0 else 0
 
     @property
@@ -284,6 +296,13 @@ class Database:
         """Whether a key's deadline has passed."""
         return 0 < self.deadline(key) <= now_ms
 
+    def may_be_due(self, key: bytes, now_ms: int) -> bool:
+        """Returns False if it is known without reading a page that nothing of a key is past its deadline."""
+        resting = self._resting
+        if resting is None or resting.table.next_deadline() <= now_ms or 0 < self._expires.get(key) <= now_ms:
+            return True
+        return len(self.hash_deadlines.by_name) > 0 and key in self.hash_deadlines.by_name
+
     def put(self, key: bytes, value: Value) -> Content | None:
         """Stores a value, leaving the deadline as it is. Returns what was there."""
         old = self._store(key, value)
@@ -294,32 +313,33 @@ class Database:
             self.schedule_fields(key, value.deadlines.next() or 0)
         return old
 
-    def overwrite_resting(self, key: bytes, value: bytes, deadline_ms: int) -> tuple[Value | None, int]:
-        """Gives a resting key a string and a deadline (below 0: the one it has) in its page, and returns the old ones.
+    def overwrite_resting(self, key: bytes, value: bytes, deadline_ms: int) -> Rested | None:
+        """Gives a resting key a string and a deadline (below 0: the one it has) in its page. Returns the old record.
 
-        That takes half the time of waking it and packing it again. Returns no value if `put` has to be used instead.
+        That takes half the time of waking it and packing it again. Returns None if `put` has to be used instead.
         """
         resting = self._resting
-        if resting is None or resting.table.count == 0:
-            return None, 0
-        number = slot_of(key)
-        if value_in(self._slots[number], key) is not None or len(record := resting.table.find(number, key)) == 0:
-            return None, 0
+        if resting is None or len(record := self._record(key)) == 0:
+            return None
         self._resting_uses += 1
         if self._resting_uses % WAKING_OVERWRITES == 0:
-            return None, 0
-        old_ms, census = int(deadline_at(record, 0)), self._census
-        new_ms = old_ms if deadline_ms < 0 else deadline_ms
-        use = self.uses.of_overwritten(key, record, 0 if census is None or census.is_led else census.now_ms)
-        if not resting.overwrite_found(key, record, value, new_ms, field_of(use)):
-            return None, 0
-        old = resting.value_of(record)
-        self.uses.recent.pop(key, None)
-        self.tally.remove(key, old)
+            return None
+        new_ms = int(deadline_at(record, 0)) if deadline_ms < 0 else deadline_ms
+        if not resting.overwrite_found(key, record, value, new_ms, self._use_of_written(key, record)):
+            return None
+        self.tally.remove_record(record)
         self.tally.add(key, value)
+        self._note_rewritten(key, new_ms)
+        return Rested(record, resting.compressor)
+
+    def _use_of_written(self, key: bytes, record: bytes) -> int:
+        census = self._census
+        return field_of(self.uses.of_overwritten(key, record, 0 if census is None or census.is_led else census.now_ms))
+
+    def _note_rewritten(self, key: bytes, deadline_ms: int) -> None:
+        self.uses.recent.pop(key, None)
         self._report_change()
-        self._report_due(new_ms or None)
-        return old, old_ms
+        self._report_due(deadline_ms or None)
 
     def put_cold(self, key: bytes, marker: Cold) -> Content | None:
         """The same for a marker. The key's row must have the value."""
@@ -376,28 +396,53 @@ class Database:
     def remove(self, key: bytes) -> tuple[Content, int] | None:
         """Removes a key and its deadline. Returns both (deadline 0 = none), None if there was no such key."""
         resting = self._resting
-        self._wake_for_change(key)
+        if resting is not None and len(record := self._record(key)) > 0:
+            number = resting.table.last_number
+            resting.table.remove_found()
+            self._slots.close_if_empty(number)
+            return self._count_removed_record(resting, number, key, record), int(deadline_at(record, 0))
         number = slot_of(key)
         value = self._pop_awake(number, key)
         if value is None:
             return None
+        if resting is not None:
+            resting.withdraw(key)
+        self._count_removed(number, key)
+        self._dispose(key, value)
+        return value, self._expires.pop(key)
+
+    def due_in_page(self, now_ms: int) -> list[bytes]:
+        """Returns the resting keys that are past their deadline in the page with the earliest one."""
+        resting = self._resting
+        return [] if resting is None or resting.table.next_deadline() > now_ms else resting.table.earliest_keys(now_ms)
+
+    def remove_due_in_page(self, now_ms: int) -> list[Rested]:
+        """Removes the keys that `due_in_page` has just returned, and returns their records in that order."""
+        resting, due = self._resting, list[bytes]()
+        assert resting is not None
+        number = resting.table.remove_due(now_ms, due)
+        self._slots.close_if_empty(number)
+        return [self._count_removed_record(resting, number, name_at(record, 0), record) for record in due]
+
+    def _count_removed_record(self, resting: RestingKeys, number: int, key: bytes, record: bytes) -> Rested:
+        self.tally.remove_record(record)
+        self._count_removed(number, key)
+        return resting.note_removed(record)
+
+    def _count_removed(self, number: int, key: bytes) -> None:
         self._report_change()
         self._slots.count_key(number, -1)
         self.uses.note_removed(key)
-        if resting is not None:
-            resting.withdraw(key)
         self._size -= 1
         if self._size == 0:
             self.end_packing()
         self.tally.name_bytes -= len(key)
         if self.order is not None:
             self.order.discard(key)
-        self._dispose(key, value)
         if self.listing is not None:
             self.listing.note_removed(number, key)
         if len(self.hash_deadlines.by_name) > 0:
             self.hash_deadlines.put(key, 0)
-        return value, self._expires.pop(key)
 
     def _dispose(self, key: bytes, value: Content) -> None:
         if isinstance(value, Cold):
@@ -413,7 +458,13 @@ class Database:
     def set_deadline(self, key: bytes, deadline_ms: int) -> int:
         """Sets (0: clears) the deadline of an existing key. Returns the one it had, 0 for none."""
         self._report_change()
-        self._wake_for_change(key)
+        resting = self._resting
+        if resting is not None and len(record := self._record(key)) > 0:
+            if 0 <= deadline_ms < NEVER:
+                resting.replace_found(record, with_deadline(record, deadline_ms, self._use_of_written(key, record)))
+                self._note_rewritten(key, deadline_ms)
+                return int(deadline_at(record, 0))
+            self._wake(key, False)
         if deadline_ms == 0:
             return self._expires.pop(key)
         boxed: Any = deadline_ms
@@ -428,12 +479,12 @@ class Database:
         self._schedule.add(deadline_ms, key)
         self._report_due(deadline_ms)
 
-    def take_due(self, now_ms: int, count_max: int) -> list[bytes]:
+    def take_due(self, now_ms: int, count_max: int, wakes: bool = True) -> list[bytes]:
         """Up to `count_max` keys whose deadline has passed, earliest first. They stay in the database; a key is
-        handed out once per deadline."""
-        resting, woken_count = self._resting, 0
-        while resting is not None and woken_count < count_max and resting.table.next_deadline() <= now_ms:
-            for key in resting.table.earliest_keys()[: count_max - woken_count]:
+        handed out once per deadline. Only awake keys can be, so `wakes` says whether resting ones are woken for it."""
+        woken_count = 0
+        while wakes and woken_count < count_max and len(due := self.due_in_page(now_ms)) > 0:
+            for key in due[: count_max - woken_count]:
                 self._wake(key, True)
                 woken_count += 1
         return [] if self._schedule is None else self._schedule.take_due(now_ms, count_max)
@@ -477,19 +528,6 @@ class Database:
             self.hash_deadlines.put(key, deadline_ms)
         if deadline_ms:
             self._report_due(deadline_ms)
-
-    def take_due_hashes(self, now_ms: int, count_max: int) -> list[bytes]:
-        """Up to `count_max` keys of hashes that hold fields past their deadline. `Access.get` on the leader deletes
-        those fields; until then the keys are handed out again."""
-        due: list[bytes] = []
-        for key in self.hash_deadlines.due(now_ms, count_max):
-            value = self.stored(key)
-            deadline = value.deadlines.next() if isinstance(value, Hash) and value.deadlines is not None else None
-            if deadline is not None and deadline <= now_ms:
-                due.append(key)
-            else:
-                self.hash_deadlines.put(key, deadline or 0)
-        return due
 
     def shrink(self) -> Iterator[None]:
         """Frees what the tables still hold for deleted keys, in steps between which the database may change."""
@@ -546,28 +584,15 @@ class Database:
         """A key that was evicted is not told from others if it comes again."""
         self.uses.forget(key)
 
-    def sample(self, rng: Random, count: int) -> list[bytes]:
-        """Some different keys, at most all. Every key has the same chance, however the keys are spread over slots."""
-        if self.size <= count:
-            return list(self.keys())
-        found: dict[bytes, None] = {}
-        while len(found) < count:
-            found[self.random_key(rng)] = None
-        return list(found)
-
-    def sample_volatile(self, rng: Random, count: int) -> list[bytes]:
-        """Some keys with a deadline, at least one if there is any. The same one may be in it twice."""
-        total, resting, found = self.deadline_count, self._resting, list[bytes]()
-        if total <= count:
-            return [key for key, _ in self.deadlines()]
-        if resting is not None and resting.table.deadline_count > 0:
-            for _ in range(count):
-                if random_place(rng, total) < resting.table.deadline_count:
-                    found.append(resting.table.random_volatile_key(rng))
-        if self._schedule is not None and len(found) < count:
-            found += self._schedule.sample(rng, count - len(found))
+    def sample_awake_volatile(self, rng: Random, count: int) -> list[bytes]:
+        """Returns some awake keys with a deadline, at least one if there is any. One may be among them twice."""
+        found = [] if self._schedule is None or count <= 0 else self._schedule.sample(rng, count)
         self._report_due(self.next_due())  # a rebuild schedules again what was handed out
         return found
+
+    def random_page(self, rng: Random, awake: list[bytes]) -> bytes:
+        """Returns a random page, and adds random awake keys to a list, so that all keys have about the same chance."""
+        return self._slots.random_page(random_place(rng, self._size), rng, awake)
 
     def earliest_deadline(self) -> tuple[int, bytes] | None:
         """The earliest deadline and its key; None if there is none."""
@@ -575,7 +600,7 @@ class Database:
         self._report_due(self.next_due())
         table = None if self._resting is None else self._resting.table
         if table is not None and table.deadline_count > 0 and (first is None or table.next_deadline() < first[0]):
-            return table.next_deadline(), table.earliest_keys()[0]
+            return table.next_deadline(), table.earliest_keys(table.next_deadline())[0]
         return first
 
     def first_slot_used(self, start: int) -> int:
@@ -729,22 +754,30 @@ class Database:
         return self._census is not None and self._census.is_led
 
     def _record(self, key: bytes) -> bytes:
-        return b"" if self._resting is None else self._resting.table.find(slot_of(key), key)
+        """Returns the record of a resting key, which is the table's found one then; nothing for any other key."""
+        resting = self._resting
+        if resting is None or resting.table.count == 0:
+            return b""
+        table = resting.table
+        found_key, last_key = table.last_key, self._last_key
+        if found_key is not None and key == found_key:
+            return table.last_record
+        if last_key is not None and key == last_key:
+            return table.find(self._last_number, key) if self._last_value is None else b""
+        number = slot_of(key)
+        return table.find(number, key) if value_in(self._slots[number], key) is None else b""
 
     def _copy(self, key: bytes) -> Value | None:
         record = self._record(key)
         return None if self._resting is None or len(record) == 0 else self._resting.copy_of(record)
 
-    def _wake_for_change(self, key: bytes) -> None:
-        if self._resting is not None and value_in(self._slots[slot_of(key)], key) is None:
-            self._wake(key, False)
-
     def _wake(self, key: bytes, keeps_use: bool) -> Value | None:
         """Moves a key from its page to its slot, if it rests. `keeps_use` is False for a change: a follower notes no
         use for that, so it drops the older one."""
-        resting, number = self._resting, slot_of(key)
-        if resting is None or len(record := resting.table.find(number, key)) == 0:
+        resting = self._resting
+        if resting is None or len(record := self._record(key)) == 0:
             return None
+        number = resting.table.last_number
         value = resting.wake_found(key, record)
         self._put_awake(number, self._slots[number], key, value)
         deadline_ms: Any = int(deadline_at(record, 0))

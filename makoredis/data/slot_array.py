@@ -19,6 +19,7 @@ from makoredis.data.config import DataConfig
 from makoredis.data.markers import Cold
 from makoredis.data.resting.keys import RestingKeys
 from makoredis.data.resting.page import EMPTY, names_of, only
+from makoredis.data.sampling import random_items, random_place
 from makoredis.data.slot_table import HASH_BITS, HASH_MAX, POSITION_MAX
 from makoredis.data.tables import NO_ENTRIES
 from makoredis.data.values import Value
@@ -33,6 +34,7 @@ DENSE_FROM: Final = 2048
 """With this many used slots the whole list takes no more memory. It is given up again at half as many."""
 _WHOLE_SLOT_MAX = 16
 """A scan returns a whole slot that has at most this many keys more than it wants, because cutting it costs more."""
+_SAMPLED_AWAKE_MAX: Final = 64
 _crc32: Final[Any] = crc32
 _RUN_SLOTS: Final = 16
 _REGION_SLOTS: Final = 512
@@ -180,10 +182,13 @@ class SlotArray:
             return (0, list(slot)) if self._is_whole(number, start, count) else scan_keys(list(slot), start, count)
         if self._is_whole(number, start, count):
             return 0, list(self.keys_of(number))
-        page, _, page_high = resting.table.page_at(number, start)
+        page, page_low, page_high = resting.table.page_at(number, start)
         awake, high = self._awake_at(number, start, page_high)
         names = names_of(page) if high == page_high else [key for key in names_of(page) if _crc32(key) <= high]
-        following, keys = scan_keys([*awake, *names], start, count)
+        names.extend(awake)
+        if start == page_low and len(names) <= count + _WHOLE_SLOT_MAX:
+            return (high + 1) & HASH_MAX, names
+        following, keys = scan_keys(names, start, count)
         return following or (high + 1) & HASH_MAX, keys
 
     def _is_whole(self, number: int, start: int, count: int) -> bool:
@@ -224,6 +229,18 @@ class SlotArray:
         if resting is not None and rank >= _length(slot):
             return resting.table.random_key(number, rank - _length(slot), rng)
         return next(islice(slot, rank, None)) if isinstance(slot, dict) else slot.random_key(rng)
+
+    def random_page(self, position: int, rng: Random, awake: list[bytes]) -> bytes:
+        """Returns a page of the slot of a random position, and adds that page's share of its awake keys to a list."""
+        number, resting = self.locate(position)[0], self.resting
+        assert resting is not None
+        slot, (page, page_count) = self[number], resting.table.random_page(number, rng)
+        count = min(_SAMPLED_AWAKE_MAX, (_length(slot) + random_place(rng, page_count)) // page_count)
+        if isinstance(slot, dict):
+            awake.extend(random_items(rng, list(slot), count) if count > 0 else _NOTHING)
+        else:
+            awake.extend([slot.random_key(rng) for _ in range(count)])
+        return page
 
     def locate(self, position: int) -> tuple[int, int]:
         """Returns the slot of the key at a position among all keys, and the key's position within that slot."""
@@ -276,12 +293,16 @@ class SlotArray:
             del slot[key]  # compiled, `pop` is looked up by its name
         else:
             slot.pop(key)
-        if _length(slot) == 0:
-            if self._resting_count(number) == 0:
-                self._close(number)
-            else:
-                self.replace(number, {})
+        if _length(slot) == 0 and not self.close_if_empty(number):
+            self.replace(number, {})
         return value
+
+    def close_if_empty(self, number: int) -> bool:
+        """Frees a used slot if it has lost its last key. Returns whether it has."""
+        is_empty = self.size_of(number) == 0
+        if is_empty:
+            self._close(number)
+        return is_empty
 
     def load(
         self, number: int, keys: list[bytes], values: list[Value], deadlines: list[int], config: DataConfig

@@ -7,6 +7,7 @@ report when it is done. Reads and checkpoints change which pages are in memory, 
 from typing import Final
 
 from makoredis.data.label_index import LabelIndex
+from makoredis.data.resting.records import is_droppable_at, memory_at
 from makoredis.data.resting.sums import Sums
 from makoredis.data.sizes import can_be_cold, is_droppable, keys_bytes, memory_bytes
 from makoredis.data.slot_array import DENSE_FROM
@@ -67,6 +68,14 @@ class Tally:
         self.name_bytes += sums.name_bytes
         self._pinned_bytes += sums.value_bytes - sums.droppable_bytes
         self._droppable_bytes += sums.droppable_bytes
+
+    def remove_record(self, record: bytes) -> None:
+        """Does the same as `remove` for a resting value, without expanding it."""
+        size = memory_at(record, 0, len(record))
+        if is_droppable_at(record, 0, size):
+            self._droppable_bytes -= int(size)
+        else:
+            self._pinned_bytes -= int(size)
 
     def remove(self, key: bytes, value: Value) -> None:
         if value is self._edited:

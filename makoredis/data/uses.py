@@ -10,6 +10,7 @@ goes down by one for each minute without a use. Which use counts is random: equa
 from random import Random
 from typing import Any, Final
 
+from mypy_extensions import i64
 from xxhash import xxh3_64_digest
 
 from makoredis.data.resting.page import new_record, use_at
@@ -44,7 +45,11 @@ def field_of(use: int) -> int:
 
 def use_in(record: bytes) -> int:
     """Returns the use in a record; 0 if it is unknown, or for no record."""
-    field = int(use_at(record, 0)) if len(record) > 0 else 0
+    return int(use_in_page(record, 0)) if len(record) > 0 else 0
+
+
+def use_in_page(page: bytes, start: i64) -> i64:
+    field = use_at(page, start)
     return field >> 8 << _STEP_BITS + 8 | field & USE_COUNT_MAX
 
 
@@ -82,14 +87,23 @@ class Uses:
     def note(self, key: bytes, now_ms: int) -> None:
         if now_ms != self._now_ms:
             self._now_ms, self._boxed = now_ms, self.at(now_ms)
+        self.recent[key] = self._boxed if self.rng is None else self._after(self.of(key), now_ms)
+
+    def _after(self, use: int, now_ms: int) -> int:
+        """Returns the use that follows another one, which may be 0."""
         rng = self.rng
-        if rng is None or (use := self._find(key)) == 0:
-            self.recent[key] = self._boxed
-            return
+        if rng is None or use == 0:
+            return self.at(now_ms)
         count = _decayed(use, now_ms - self._step_ms)
         if count < USE_COUNT_MAX and rng.random() * (max(count - INITIAL, 0) * _LOG_FACTOR + 1) < 1:
             count += 1
-        self.recent[key] = (now_ms - self._step_ms) << 8 | count
+        return (now_ms - self._step_ms) << 8 | count
+
+    def of_read(self, key: bytes, record: bytes, now_ms: int) -> int:
+        """Returns the use of a resting key that is being read, which the caller stores in its record."""
+        if self.rng is None:
+            return self.at(now_ms)
+        return self._after(max(self.recent.pop(key, 0), use_in(record)), now_ms)
 
     def put(self, key: bytes, now_ms: int, idle_ms: int, count: int | None) -> None:
         """Notes how long ago an awake key was last used, or how often if uses are counted."""
@@ -145,7 +159,8 @@ class Uses:
         use, older = self.recent.get(key, 0), self._older
         return use if use != 0 or older is None else use_in(_find_in(older, key))
 
-    def _find(self, key: bytes) -> int:
+    def of(self, key: bytes) -> int:
+        """Returns the use of any key, or 0."""
         use, resting, number = self.of_awake(key), self._slots.resting, slot_of(key)
         if resting is None or value_in(self._slots[number], key) is not None:
             return use
@@ -153,12 +168,17 @@ class Uses:
 
     def last_ms(self, key: bytes) -> int:
         """Returns when a key was last used; 0 if this node has seen no use."""
-        used_ms = self._find(key) >> 8
-        return used_ms + self._step_ms if used_ms != 0 else 0
+        return self.time_in(self.of(key))
+
+    def time_in(self, use: int) -> int:
+        return (use >> 8) + self._step_ms if use >> 8 != 0 else 0
 
     def count(self, key: bytes, now_ms: int) -> int:
         """Returns a key's counter as it is now; 0 also if it is not known."""
-        return 0 if self.rng is None else _decayed(self._find(key), now_ms - self._step_ms)
+        return 0 if self.rng is None else self.count_in(self.of(key), now_ms)
+
+    def count_in(self, use: int, now_ms: int) -> int:
+        return 0 if self.rng is None else _decayed(use, now_ms - self._step_ms)
 
     def trim(self, key_count: int, cold_count: int) -> bool:
         """Takes a few uses out of a full dict. Returns whether any have left."""

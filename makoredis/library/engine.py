@@ -40,6 +40,7 @@ from makoredis.boot.setup.data_path import directory_in_use, expanded
 from makoredis.boot.start.serving import start
 from makoredis.cluster.settings import NodeSettings
 from makoredis.data.access import Access
+from makoredis.data.resting.records import Rested
 from makoredis.health.recorder import Recorder
 from makoredis.library.errors import DatabaseError
 from makoredis.library.forking import kept_from_children, open_files
@@ -355,6 +356,7 @@ def _read_in_place(server: Server, key: bytes) -> object:
     access = Access(leader.space, leader.rng, 0, time.time_ns() // 1_000_000)
     access.is_replica = True  # an expired key is hidden, and left for the node to delete
     value = access.find(key, is_use=True)  # a read from the disk would hold the node's lock, and may fail
+    value = value.value() if isinstance(value, Rested) else value
     if value is None or type(value) is bytes:
         server.routes.by_name["GET"].calls += 1
         server.stats.hits += value is not None

@@ -20,6 +20,8 @@ LIMITS: dict[str, tuple[float, ...]] = {
     "compression.SAMPLE_COUNT": (12,),
     "distance.FAR_SECONDS": (0,),
     "distance.SAMPLES": (1,),
+    "data.eviction.PAGES_FROM_KEYS": (1, 8),
+    "expiry.RESTING_KEYS_PER_STEP": (1, 3),
     "fetching.RUNS_MAX": (1, 2),
     "history.CHANGES_MAX": (1, 5),
     "history.KEYS_MAX": (1, 3),

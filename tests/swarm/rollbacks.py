@@ -99,6 +99,8 @@ def rest(database, config):
         continue
     for is_fresh in (True, False):
         database.rest(database.size, NOW_MS, is_fresh, config)
+    while database.resting.tend():  # the dictionary changes while undos hold records
+        continue
 
 
 def copy_of(space):
@@ -189,6 +191,18 @@ class Run:
             for effect in some:
                 self.access.apply(effect)
 
+    def expire(self):
+        """Gives some keys a deadline that has passed, and deletes those that rest as the server's job does."""
+        access = self.access
+        self.begin()
+        for key in access.database.all_keys():
+            if self.rng.random() < 0.5:
+                access.apply(effects.SetDeadline(access.database.id, key, NOW_MS - self.rng.randrange(3)))
+        self.disturb()
+        self.begin(access.number)
+        while keys := access.database.due_in_page(NOW_MS):
+            access.expire_page(keys)
+
     def begin(self, number=None):
         self.points.append((len(self.access.effects), len(self.access.undo), copy_of(self.space)))
         self.access.select(self.rng.choice(self.commands.databases) if number is None else number)
@@ -223,8 +237,8 @@ class Run:
         check_counts(self.space)
 
     def step(self):
-        if self.rng.random() < 0.02:
-            self.migrate()
+        if self.rng.random() < 0.05:
+            self.rng.choice((self.migrate, self.expire))()
         else:
             self.begin()
             for _ in range(self.rng.choice((1, 1, 3))):

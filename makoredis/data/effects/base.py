@@ -9,6 +9,8 @@ every effect that no undo shares a changeable object with a key.
 from typing import Final, Protocol
 
 from makoredis.data.keyspace import Cold, Content, Database, Keyspace
+from makoredis.data.resting.page import deadline_at
+from makoredis.data.resting.records import Rested
 
 
 class Undo(Protocol):
@@ -41,7 +43,7 @@ class Forget:
 
 
 class PutBack:
-    """Inverse of removing or replacing a key: the very object that was there, and its deadline (0 = none)."""
+    """Inverse of removing or replacing a key: the very object or record that was there, and its deadline (0 = none)."""
 
     def __init__(self, db: int, key: bytes, value: Content, deadline_ms: int) -> None:
         self.db = db
@@ -52,11 +54,17 @@ class PutBack:
     def apply(self, space: Keyspace) -> None:
         database = space.by_id[self.db]
         value = self.value
-        if isinstance(value, Cold):
+        if isinstance(value, Rested):
+            database.put(self.key, value.value())
+        elif isinstance(value, Cold):
             database.put_cold(self.key, value)
         else:
             database.put(self.key, value)
         database.set_deadline(self.key, self.deadline_ms)
+
+
+def put_back_record(db: int, key: bytes, rested: Rested) -> Undo:
+    return PutBack(db, key, rested, int(deadline_at(rested.record, 0)))
 
 
 def remove_key(database: Database, key: bytes) -> Undo:

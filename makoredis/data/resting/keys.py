@@ -16,7 +16,7 @@ from makoredis.data.config import DataConfig
 from makoredis.data.resting import compression, records
 from makoredis.data.resting.compression import Compressor
 from makoredis.data.resting.page import NEVER, bounds_of, fits, name_at, new_record, records_of
-from makoredis.data.resting.records import IS_COMPRESSED, NO_RECORD
+from makoredis.data.resting.records import IS_COMPRESSED, NO_RECORD, Rested
 from makoredis.data.resting.review import ROUNDS_MAX, Verdict, review
 from makoredis.data.resting.sums import Sums, awake_bytes, resting_bytes, saved_at, slots_bytes, sums_of
 from makoredis.data.resting.table import PageTable
@@ -227,23 +227,29 @@ class RestingKeys:
     def overwrite_found(self, key: bytes, old: bytes, value: bytes, deadline_ms: int, use: int) -> bool:
         """Replaces the record that the table has just found by one of a string. Returns False if that cannot rest."""
         record = self._record_of(key, value, deadline_ms, use)
-        if len(record) == 0 or not self.table.replace_found(record):
-            return False
+        has_room = len(record) > 0 and self.table.has_room_at_found(record)
+        if has_room:
+            self.replace_found(old, record)
+        return has_room
+
+    def replace_found(self, old: bytes, record: bytes) -> None:
+        """Replaces the record that the table has just found."""
+        self.table.replace_found(record)
         self._count(_saving_of(old), -1)
         self._count(_saving_of(record), 1)
-        return True
 
     def wake_found(self, key: bytes, record: bytes) -> Value:
         """Takes the record that the table has just found out of its page, and returns its value."""
-        value = self.value_of(record)
+        value = records.decode(record, self.compressor, False)
         saving = self._woken.savings[key] = _saving_of(record)
         self.woken_bytes += saving >> _SAVING_SHIFT
         self.table.remove_found()
         return value
 
-    def value_of(self, record: bytes) -> Value:
-        """Returns the value of a record that is in no page any more."""
-        return records.decode(record, self.compressor, False)
+    def note_removed(self, record: bytes) -> Rested:
+        """Drops the saving of a record that has left the table with its key, and returns it unexpanded."""
+        self._count(_saving_of(record), -1)
+        return Rested(record, self.compressor)
 
     def copy_of(self, record: bytes) -> Value:
         return records.decode(record, self.compressor, True)

@@ -57,6 +57,12 @@ def new_record(tag: i64, key: bytes, body: bytes, deadline_ms: i64, use: i64) ->
     return b"%b%b%b%b%b%b" % (BYTE[tag | HAS_DEADLINE], BYTE[len(key)], _number_bytes(use), deadline, key, body)
 
 
+def with_deadline(record: bytes, deadline_ms: i64, use: i64) -> bytes:
+    """Returns a record with another deadline and use. `fits` has left room for a deadline."""
+    tag = i64(record[0]) & ~HAS_DEADLINE
+    return new_record(tag, name_at(record, 0), record[body_start(record, 0) :], deadline_ms, use)
+
+
 def fits(key: bytes, body_bytes: int) -> bool:
     """Returns whether a record has room for a name and a body."""
     return len(key) <= NAME_BYTES_MAX and _DEADLINE_AT + _NUMBER_BYTES + len(key) + body_bytes <= RECORD_BYTES_MAX
@@ -197,7 +203,8 @@ def replaced(page: bytes, entry: i64, start: i64, record: bytes) -> bytes:
     end = start + length_at(page, entry)
     high, low = BYTE[i64(page[entry + 1]) & 0xF8 | size >> 8], BYTE[size & 255]
     new = b"%b%b%b%b%b%b" % (page[: entry + 1], high, low, page[entry + ENTRY_BYTES : start], record, page[end:])
-    return new if deadline_at(page, start) == deadline_at(record, 0) else _with_head(new)
+    old_ms, new_ms, earliest = deadline_at(page, start), deadline_at(record, 0), earliest_of(page)
+    return _with_head(new) if old_ms != new_ms and (old_ms == earliest or 0 < new_ms < earliest) else new
 
 
 def with_use(page: bytes, start: i64, use: i64) -> bytes:
@@ -218,6 +225,23 @@ def with_records(page: bytes, records: list[bytes]) -> bytes:
         high = i64(page[entry + 1]) & 0xF8 | size >> 8
         entries.append(b"%b%b%b" % (BYTE[page[entry]], BYTE[high], BYTE[size & 255]))
     return _page_of(entries, records)
+
+
+def without_due(page: bytes, now_ms: i64, due: list[bytes]) -> bytes:
+    """Returns a page without the records whose deadline has passed. It appends those to `due`, newest first."""
+    entries: list[bytes] = []
+    kept: list[bytes] = []
+    end: i64 = len(page)
+    for rank in range(i64(page[0])):
+        entry = HEAD_BYTES + ENTRY_BYTES * rank
+        start = end - length_at(page, entry)
+        if 0 < deadline_at(page, start) <= now_ms:
+            due.append(page[start:end])
+        else:
+            entries.append(page[entry : entry + ENTRY_BYTES])
+            kept.append(page[start:end])
+        end = start
+    return _page_of(entries, kept)
 
 
 def only(page: bytes, low: int, high: int, skipped: dict[bytes, None]) -> bytes:

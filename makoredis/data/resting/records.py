@@ -11,6 +11,7 @@ from typing import Final
 
 from mypy_extensions import i64
 
+from makoredis.data.markers import Cold
 from makoredis.data.resting.compression import BODY_BYTES_MIN, GENERATION, Compressor, expanded_bytes
 from makoredis.data.resting.page import RECORD_BYTES_MAX, body_start, records_of, with_records
 from makoredis.data.sizes import PACKED_BYTES, STRING_BYTES, VALUE_BYTES_MIN, can_be_cold, list_bytes
@@ -128,6 +129,27 @@ def is_droppable_at(page: bytes, start: i64, size: i64) -> bool:
 
 def kind_at(page: bytes, start: int) -> type:
     return _KINDS[page[start] & _KIND_MASK]
+
+
+def is_pinned_at(page: bytes, start: i64) -> bool:
+    """Returns whether a record has a string that cannot be cold, which is a record of MAKO ONCE."""
+    return i64(page[start]) & _KIND_MASK == _PINNED_STRING
+
+
+class Rested(Cold):
+    """Stands for a resting value that has not been expanded, in an undo or for a command that needs only its type.
+
+    No slot has one. It stays valid whatever happens to the page and the dictionary.
+    """
+
+    def __init__(self, record: bytes, compressor: Compressor) -> None:
+        super().__init__(kind_at(record, 0), 0, 0, 0)
+        self.record = record
+        self.compressor = compressor
+
+    def value(self) -> Value:
+        """Returns a new object with the value."""
+        return decode(self.record, self.compressor, False)
 
 
 def is_copy(value: Value) -> bool:

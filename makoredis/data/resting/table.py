@@ -27,7 +27,8 @@ from makoredis.data.values.scan_dict import by_halving
 PAGE_KEYS_MAX = 64
 PAGE_BYTES_MAX = 3072
 PAGE_KEYS_MIN = 4
-"""A page is split at `PAGE_KEYS_MAX`, or at `PAGE_BYTES_MAX` if it has `PAGE_KEYS_MIN`. Each change copies a page."""
+"""A page is split at `PAGE_KEYS_MAX`, or at `PAGE_BYTES_MAX` if it has `PAGE_KEYS_MIN`. Each change copies a page.
+Deadlines that are added later may take a page beyond that size."""
 COUNTED_PAGES_MAX = 32
 """A random key of a slot with more pages is found by trials, not by counting."""
 COPIED_STARTS_MAX = 256
@@ -94,7 +95,12 @@ class PageTable:
         self._slots: dict[int, SlotPages] = {}
         self._due: Any = SortedList()
         """For each page with a deadline, the earliest one in the bits above the page's first position."""
-        self._number = 0
+        self._earliest_ms = NEVER
+        self.last_key: bytes | None = None
+        self.last_record = b""
+        self.last_number = 0
+        """The arguments and the result of the latest `find`, since a command looks its key up several times.
+        Every change of a page forgets the key."""
         self._slot = _NO_PAGES
         self._at = 0
         self._entry = 0
@@ -102,6 +108,10 @@ class PageTable:
 
     def find(self, number: int, key: bytes) -> bytes:
         """Returns a key's record, or nothing."""
+        last_key = self.last_key
+        if last_key is not None and number == self.last_number and key == last_key:
+            return self.last_record
+        self.last_key, self.last_number, self.last_record = key, number, b""
         slot = self._slots.get(number)
         if slot is None:
             return b""
@@ -112,29 +122,47 @@ class PageTable:
         if entry == 0:
             return b""
         start = pages.start_of(page, entry)
-        self._number, self._slot, self._at, self._entry, self._start = number, slot, at, entry, start
-        return page[start : start + pages.length_at(page, entry)]
+        self._slot, self._at, self._entry, self._start = slot, at, entry, start
+        record = self.last_record = page[start : start + pages.length_at(page, entry)]
+        return record
 
     def set_use_of_found(self, use: int) -> None:
-        self._slot.pages[self._at] = pages.with_use(self._slot.pages[self._at], self._start, use)
+        page = self._slot.pages[self._at] = pages.with_use(self._slot.pages[self._at], self._start, use)
+        self.last_record = page[self._start : self._start + len(self.last_record)]
 
-    def replace_found(self, record: bytes) -> bool:
-        """Returns False, and changes nothing, if the page would have to be split."""
+    def has_room_at_found(self, record: bytes) -> bool:
+        """Returns False if the page would have to be split for another record in place of the found one."""
+        page, growth = self._slot.pages[self._at], len(record) - len(self.last_record)
+        return growth <= 0 or not _is_full(page[0] - 1, len(page) + growth)
+
+    def replace_found(self, record: bytes) -> None:
         slot, at = self._slot, self._at
         page = slot.pages[at]
-        growth = len(record) - int(pages.length_at(page, self._entry))
-        if growth > 0 and _is_full(page[0] - 1, len(page) + growth):
-            return False
-        self._put(self._number, slot, at, pages.replaced(page, self._entry, self._start, record))
+        self._put(self.last_number, slot, at, pages.replaced(page, self._entry, self._start, record))
         self._count(slot, page[self._start], -1)
         self._count(slot, record[0], 1)
-        return True
 
     def remove_found(self) -> None:
-        number, slot, at = self._number, self._slot, self._at
+        number, slot, at = self.last_number, self._slot, self._at
         page = slot.pages[at]
         self._put(number, slot, at, pages.without(page, self._entry, self._start))
         self._count(slot, page[self._start], -1)
+        self._tidy(number, slot, at)
+
+    def remove_due(self, now_ms: int, due: list[bytes]) -> int:
+        """Moves the records of `earliest_keys` to a list, with one change of their page. Returns their slot."""
+        position: int = self._due[0] & POSITION_MAX
+        number = position >> HASH_BITS
+        slot = self._slots[number]
+        at = slot.place_of(position & HASH_MAX)
+        count: int = slot.pages[at][0]
+        self._put(number, slot, at, pages.without_due(slot.pages[at], now_ms, due))
+        self._count(slot, HAS_DEADLINE, slot.pages[at][0] - count)
+        self._tidy(number, slot, at)
+        return number
+
+    def _tidy(self, number: int, slot: SlotPages, at: int) -> None:
+        """Frees or joins a page that has lost records, if it is empty or sparse."""
         self._slot = _NO_PAGES
         if slot.count == 0:
             del self._slots[number]
@@ -197,12 +225,17 @@ class PageTable:
         """Replaces a page, and its number in `_due`."""
         old, new = int(pages.earliest_of(slot.pages[at])), int(pages.earliest_of(page))
         slot.pages[at] = page
+        self.last_key = None
         if old != new:
             position = number << HASH_BITS | slot.start(at)
             if old != NEVER:
                 self._due.remove(old << _POSITION_BITS | position)
             if new != NEVER:
                 self._due.add(new << _POSITION_BITS | position)
+            if new < self._earliest_ms:
+                self._earliest_ms = new
+            elif old == self._earliest_ms:
+                self._earliest_ms = self._due[0] >> _POSITION_BITS if len(self._due) > 0 else NEVER
 
     def _split(self, number: int, slot: SlotPages, at: int) -> bool:
         low, high, middle = pages.split(slot.pages[at])
@@ -235,6 +268,7 @@ class PageTable:
         """Replaces the page of a CRC-32 by one with the same keys and deadlines."""
         slot = self._slots[number]
         slot.pages[slot.place_of(hashed)] = page
+        self.last_key = None
 
     def size_of(self, number: int) -> int:
         return self._slots.get(number, _NO_PAGES).count
@@ -248,6 +282,11 @@ class PageTable:
         slot = self._slots.get(number, _NO_PAGES)
         at = int(slot.place_of(hashed))
         return slot.pages[at], slot.start(at), slot.start(at + 1) - 1
+
+    def random_page(self, number: int, rng: Random) -> tuple[bytes, int]:
+        """Returns one of a slot's pages, which is `EMPTY` if it has none, and the number of its pages."""
+        all_pages = self._slots.get(number, _NO_PAGES).pages
+        return all_pages[random_place(rng, len(all_pages))], len(all_pages)
 
     def random_key(self, number: int, rank: int, rng: Random) -> bytes:
         """Returns one of a slot's keys, given a random number below their count."""
@@ -271,15 +310,11 @@ class PageTable:
 
     def next_deadline(self) -> int:
         """Returns the earliest deadline, or `NEVER`."""
-        if self.deadline_count == 0:
-            return NEVER
-        first: int = self._due[0]
-        return first >> _POSITION_BITS
+        return self._earliest_ms
 
-    def earliest_keys(self) -> list[bytes]:
-        """Returns some keys with the earliest deadline. There must be one."""
-        page = self._due_page(self._due[0])
-        return [key for key, _ in pages.deadlines_of(page, pages.earliest_of(page))]
+    def earliest_keys(self, until_ms: int) -> list[bytes]:
+        """Returns the keys with a deadline up to a time in the page with the earliest one. There must be one."""
+        return [key for key, _ in pages.deadlines_of(self._due_page(self._due[0]), until_ms)]
 
     def deadlines(self, until_ms: int) -> Iterator[tuple[bytes, int]]:
         """Returns the keys with a deadline up to a time, and their deadlines. No page may change meanwhile."""
@@ -289,9 +324,16 @@ class PageTable:
                 return
             yield from pages.deadlines_of(self._due_page(due), until_ms)
 
+    def volatile_page_count(self) -> int:
+        return len(self._due)
+
+    def random_volatile_page(self, rng: Random) -> bytes:
+        """Returns a random page that has a deadline. There must be one."""
+        return self._due_page(self._due[random_place(rng, len(self._due))])
+
     def random_volatile_key(self, rng: Random) -> bytes:
         """Returns a key with a deadline from a random page that has one. There must be one."""
-        found = pages.deadlines_of(self._due_page(self._due[random_place(rng, len(self._due))]), NEVER)
+        found = pages.deadlines_of(self.random_volatile_page(rng), NEVER)
         return found[random_place(rng, len(found))][0]
 
 

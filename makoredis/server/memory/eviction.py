@@ -7,7 +7,7 @@ keys in its shard's log, as any transaction does, so a node asks the leaders of 
 Each share refers to the timestamp that the node has applied, and the leader deducts what it has evicted since. So the
 same share may be asked for in every turn, and by every replica, and is freed once.
 
-A turn evicts for a time that grows with its writes, as in Redis. A job does the rest, such as after a lowered limit.
+A turn evicts for a time that grows with its writes, as in Redis, up to a limit. A job does the rest.
 """
 
 from math import inf
@@ -50,6 +50,8 @@ from makoredis.storage.disk import Durability
 
 SKIP_SECONDS = 0.01
 """With cold values, counting the buffers takes time. A node that has room does so this often, or after enough I/O."""
+TURN_SECONDS_MAX = 0.01
+"""A turn evicts for no longer than this, however many writes it follows, unless the tenacity gives one write more."""
 BEHIND_SHARE = 16
 """When usage exceeds the limit by 1/16, a turn evicts as much as the last one has added, however long that takes."""
 URGENT_SHARE = 4
@@ -222,7 +224,8 @@ class Eviction:
         if self._goes_on and not (changes or is_job or self.config.data.drops_values):
             return False
         self._goes_on, self._debt = False, 0.0
-        seconds = SLICE_SECONDS if is_job else self._seconds_max * max(changes, 1)
+        seconds = min(self._seconds_max * max(changes, 1), max(self._seconds_max, TURN_SECONDS_MAX))
+        seconds = SLICE_SECONDS if is_job else seconds
         keys, values = self.data_bytes()
         if keys > self.limit and (keys := self._pack(keys, seconds)) < 0:
             return False

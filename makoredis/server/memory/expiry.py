@@ -8,13 +8,17 @@ from makoredis.data.keyspace import Database
 from makoredis.data.values import Hash
 from makoredis.server.execute.operations import Expire
 from makoredis.server.lookup.keys import locks_on
+from makoredis.server.memory.victims import expire_resting
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.stats.counters import Stats
 from makoredis.server.turn.clock import TurnClock
 from makoredis.txn.messages import Part
 
 KEYS_PER_STEP = 32
-"""One transaction deletes this many keys of a database."""
+"""One transaction deletes this many awake keys of a database."""
+RESTING_KEYS_PER_STEP = 256
+PENDING_MAX = 1024
+"""With this many transactions that are not final, resting keys expire as slowly as awake ones."""
 GROWTH_KEYS = 50_000
 """The job has a debt of 1 when it is behind, and this many more keys have got a deadline than it has deleted."""
 
@@ -76,11 +80,18 @@ class ActiveExpiry:
                 continue  # the lease is not looked at for nothing: that would count as use
             if not (replica.has_lease() or replica.is_leaseless()):
                 continue
-            for database in participant.space.used():
+            for number, database in participant.space.used_by_number():
                 if not database.deadline_count and not database.hash_deadlines.by_name:
                     continue
-                due = database.take_due(self.clock.now_ms, KEYS_PER_STEP)
-                hashes = database.take_due_hashes(self.clock.now_ms, KEYS_PER_STEP)
+                count, resting = 0, database.resting
+                is_due = resting is not None and resting.table.next_deadline() <= self.clock.now_ms
+                if is_due and len(participant.pending) < PENDING_MAX:
+                    replica.announce()
+                    count = expire_resting(participant, number, RESTING_KEYS_PER_STEP)
+                    has_more |= count > 0
+                # Resting keys that could not go at once wake, and wait for their locks like the others.
+                due = database.take_due(self.clock.now_ms, KEYS_PER_STEP, count == 0)
+                hashes = due_hashes(database, self.clock.now_ms, KEYS_PER_STEP)
                 names, field_count = [(database.id, key) for key in due + hashes], _field_count(database, hashes)
                 if names:
                     part = Part(wire_encode(Expire(names)), locks_on(names, is_exclusive=True))
@@ -89,6 +100,19 @@ class ActiveExpiry:
                 has_more |= len(names) >= KEYS_PER_STEP or _field_count(database, hashes) < field_count
                 has_more |= not hashes and bool(database.hash_deadlines.due(self.clock.now_ms, 1))  # all were outdated
         return has_more
+
+
+def due_hashes(database: Database, now_ms: int, count_max: int) -> list[bytes]:
+    """Returns up to `count_max` keys of hashes with fields past their deadline, until those are deleted."""
+    due: list[bytes] = []
+    for key in database.hash_deadlines.due(now_ms, count_max):
+        value = database.head(key)
+        deadline = value.deadlines.next() if isinstance(value, Hash) and value.deadlines is not None else None
+        if deadline is not None and deadline <= now_ms:
+            due.append(key)
+        else:
+            database.hash_deadlines.put(key, deadline or 0)
+    return due
 
 
 def _field_count(database: Database, keys: list[bytes]) -> int:

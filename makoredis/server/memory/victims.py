@@ -1,4 +1,4 @@
-"""Deletes keys of a shard that this node leads. `eviction` says when and how much."""
+"""Deletes keys of a shard that this node leads. `eviction` and `expiry` say when and how much."""
 
 from bisect import bisect_right
 from collections import deque
@@ -17,6 +17,24 @@ LOCKED_MAX = 8
 """So often in a row a key may be chosen that is locked; then what is left has to wait."""
 RECENT_MAX = 4096
 """So many evictions are remembered. A follower that lags further is not listened to."""
+
+
+def expire_resting(participant: Participant, number: int, count_max: int) -> int:
+    """Deletes about `count_max` resting keys of a database that are past their deadline, a page at a time and in one
+    transaction. Returns how many. It stops at a page with a locked one."""
+    in_place, access, names = participant.in_place, participant.in_place.access, list[Name]()
+    access.read_clock(participant.clock, participant.wall_us)
+    access.select(number)
+    access.is_replica, database = False, access.database
+    while len(names) < count_max and len(keys := database.due_in_page(access.now_ms)) > 0:
+        more = [(database.id, key) for key in keys]
+        if not in_place.is_free(more, is_exclusive=True):
+            break
+        access.expire_page(keys)
+        names += more
+    if len(names) > 0:
+        in_place.commit(names)
+    return len(names)
 
 
 class Victims:
@@ -58,7 +76,7 @@ class Victims:
             database = space.by_id[id]
             if rank_max and rank_of(policy.order, database, key, now_ms) > rank_max:
                 break
-            value, (pinned, droppable) = database.stored(key), database.counts()
+            value, (pinned, droppable) = database.head(key), database.counts()
             saved = database.saved_bytes(not space.config.drops_values)
             access.select(numbers[id])
             access.apply(Delete(id, key))

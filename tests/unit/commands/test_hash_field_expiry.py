@@ -11,6 +11,7 @@ from makoredis.data.access import Access
 from makoredis.data.effects import HashDelete
 from makoredis.data.encoding import decode_value, encode_value
 from makoredis.data.keyspace import Keyspace
+from makoredis.server.memory.expiry import due_hashes
 
 COMMANDS = load()
 
@@ -193,15 +194,15 @@ def test_due_hashes_are_handed_out_until_their_fields_are_deleted(client: Client
     client("HSET other f v")
     client("HPEXPIRE other 100 FIELDS 1 f")
     client("HPERSIST other FIELDS 1 f")
-    assert database.take_due_hashes(client.now_ms + 99, 10) == []
+    assert due_hashes(database, client.now_ms + 99, 10) == []
     client.now_ms += 150
-    assert database.take_due_hashes(client.now_ms, 10) == [b"k"]
-    assert database.take_due_hashes(client.now_ms, 10) == [b"k"]
+    assert due_hashes(database, client.now_ms, 10) == [b"k"]
+    assert due_hashes(database, client.now_ms, 10) == [b"k"]
     client("TYPE k")
-    assert database.take_due_hashes(client.now_ms, 10) == []
-    assert database.take_due_hashes(client.now_ms + 50, 10) == [b"k"]
+    assert due_hashes(database, client.now_ms, 10) == []
+    assert due_hashes(database, client.now_ms + 50, 10) == [b"k"]
     client("DEL k")
-    assert database.take_due_hashes(client.now_ms + 50, 10) == []
+    assert due_hashes(database, client.now_ms + 50, 10) == []
     assert not database.hash_deadlines.by_name
 
 
@@ -217,7 +218,7 @@ def test_a_hash_whose_deletion_is_rolled_back_is_due_again(client: Client) -> No
     client("HPEXPIRE k 100 FIELDS 1 a")
     client("DEL k")
     client.last.rollback()
-    assert client.space.databases[0].take_due_hashes(client.now_ms + 100, 10) == [b"k"]
+    assert due_hashes(client.space.databases[0], client.now_ms + 100, 10) == [b"k"]
 
 
 def test_deadlines_survive_encoding_and_a_roll_back(client: Client) -> None:
@@ -230,7 +231,7 @@ def test_deadlines_survive_encoding_and_a_roll_back(client: Client) -> None:
     client("RENAME k other")
     database.put(b"loaded", decode_value(encode_value(value)))
     client.now_ms += 100
-    assert sorted(database.take_due_hashes(client.now_ms, 10)) == [b"loaded", b"other"]
+    assert sorted(due_hashes(database, client.now_ms, 10)) == [b"loaded", b"other"]
     assert client("HLEN loaded") == 2 and client("HLEN other") == 2
 
 

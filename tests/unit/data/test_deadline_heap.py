@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from makoredis.data import deadline_schedule
+from makoredis.data.eviction import sample_volatile
 from makoredis.data.keyspace import Database
 
 KEYS = [b"key%d" % number for number in range(100)]
@@ -39,7 +40,7 @@ def test_no_deadline_is_missed_in_the_middle_of_a_rebuild(database, seed):
     due = [key for deadline, key in ordered if deadline <= now]
     assert database.next_deadline() <= ordered[0][0]
     assert sorted(database.due_keys(now)) == sorted(due)
-    assert {key for _ in range(300) for key in database.sample_volatile(rng, 5)} == set(KEYS)
+    assert {key for _ in range(300) for key in sample_volatile(database, rng, 5)} == set(KEYS)
     assert database.earliest_deadline() == ordered[0]
     assert database.take_due(now, len(KEYS)) == due
     assert database.take_due(10**6, len(KEYS)) == [key for _, key in ordered[len(due) :]]

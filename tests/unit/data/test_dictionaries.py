@@ -117,7 +117,7 @@ def test_values_and_blocks_stay_right_while_dictionaries_are_replaced(monkeypatc
             database.remove(key)
         else:
             model[key] = order(step, person(step // 150)) if step // 500 % 2 else session(step)
-            if database.overwrite_resting(key, model[key], 0)[0] is None:
+            if database.overwrite_resting(key, model[key], 0) is None:
                 database.put(key, model[key])
         for is_fresh in (True, False):
             database.rest(2, 0, is_fresh, space.config)

@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 
+from makoredis.data import eviction
 from makoredis.data.access import Access
 from makoredis.data.effects import Delete, FlushDatabase
 from makoredis.data.eviction import POLICIES, Chooser
@@ -118,7 +119,7 @@ def test_outdated_deadlines_are_no_candidates() -> None:
         database.set_deadline(b"key:1", DAY_MS + moment)
         database.set_deadline(b"key:2", DAY_MS + moment)
     database.set_deadline(b"key:2", 0)
-    assert database.sample_volatile(Random(1), 5) == [b"key:1"]
+    assert eviction.sample_volatile(database, Random(1), 5) == [b"key:1"]
     assert database.take_due(2 * DAY_MS, 10) == [b"key:1"]
     assert database.earliest_deadline() == (DAY_MS + 499, b"key:1"), "handed out, but still there"
     assert evict(space, "volatile-ttl", 5) == [b"key:1"]
@@ -127,9 +128,9 @@ def test_outdated_deadlines_are_no_candidates() -> None:
 def test_samples_are_different_keys() -> None:
     database = keyspace(3000).by_id[0]
     for seed in range(20):
-        sample = database.sample(Random(seed), 50)
+        sample = eviction.sample(database, Random(seed), 50)
         assert len(set(sample)) == 50
-    assert sorted(keyspace(4).by_id[0].sample(Random(1), 10)) == [b"key:%d" % number for number in range(4)]
+    assert sorted(eviction.sample(keyspace(4).by_id[0], Random(1), 10)) == [b"key:%d" % number for number in range(4)]
 
 
 def test_counting_goes_on_after_everything_was_emptied() -> None:

@@ -18,6 +18,7 @@ from makoredis.data.encoding import encode_value
 from makoredis.data.eviction import POLICIES, Chooser
 from makoredis.data.keyspace import Keyspace, kind_of
 from makoredis.data.resting import compression, page, table
+from makoredis.data.resting.records import Rested
 from makoredis.data.slot_table import POSITION_MAX
 from makoredis.data.slots import slot_of
 from makoredis.data.values import Hash
@@ -79,6 +80,10 @@ def filled(count, make=lambda number: ("SET", b"key:%d" % number, session(number
     return space, space.by_id[0]
 
 
+def expanded(removed):
+    return (removed[0].value(), removed[1]) if removed and isinstance(removed[0], Rested) else removed
+
+
 def check_pages(database):
     if database.resting is None:
         return
@@ -92,6 +97,7 @@ def check_pages(database):
             assert page.earliest_of(each) == min(deadlines, default=page.NEVER)
             due += [min(deadlines) << 46 | number << 32 | slot.start(at)] if deadlines else []
     assert sorted(due) == list(pages._due)
+    assert pages.next_deadline() == min(due, default=page.NEVER << 46) >> 46
 
 
 def cut_all(database):
@@ -131,10 +137,10 @@ def test_strings_behave_like_a_dict_while_they_rest_wake_split_and_expire(small_
                 assert database.put(key, new) == value and database.set_deadline(key, new_ms) == deadline_ms
             else:
                 undo = SetString(database.id, key, new, new_ms).apply(space)
-                assert (undo.value, undo.deadline_ms) == (value, deadline_ms) if value is not None else True
+                assert value is None or expanded((undo.value, undo.deadline_ms)) == (value, deadline_ms)
             model[key] = new, new_ms
         elif draw < 0.5:
-            assert database.remove(key) == model.pop(key, None)
+            assert expanded(database.remove(key)) == model.pop(key, None)
         elif draw < 0.55 and value is not None:
             assert database.set_deadline(key, now_ms + 200) == deadline_ms
             model[key] = value, now_ms + 200
@@ -148,6 +154,11 @@ def test_strings_behave_like_a_dict_while_they_rest_wake_split_and_expire(small_
             now_ms += 10
             expired = {key for key, (_, ms) in model.items() if 0 < ms <= now_ms}
             assert set(database.due_keys(now_ms)) == expired and (not expired or space.next_due() <= now_ms)
+            while step % 40 == 0 and (due := database.due_in_page(now_ms)):
+                records = database.remove_due_in_page(now_ms)
+                assert [each.value() for each in records] == [model.pop(each)[0] for each in due]
+                assert expired.issuperset(due)
+                expired -= set(due)
             while due := database.take_due(now_ms, 3):
                 for each in expired.intersection(due):
                     assert database.remove(each) == model.pop(each)

@@ -27,7 +27,7 @@ def delete(effect: Delete, space: Keyspace) -> Undo:
 @applies(SetDeadline)
 def set_deadline(effect: SetDeadline, space: Keyspace) -> Undo:
     database = space.by_id[effect.db]
-    assert effect.deadline_ms == 0 or database.stored(effect.key) is not None, "the key is missing"
+    assert effect.deadline_ms == 0 or database.head(effect.key) is not None, "the key is missing"
     return change_deadline(database, effect.key, effect.deadline_ms)
 
 

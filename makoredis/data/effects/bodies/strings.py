@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from makoredis.data.effects.base import Forget, PutBack, Undo
+from makoredis.data.effects.base import Forget, PutBack, Undo, put_back_record
 from makoredis.data.effects.declaring import applies
 from makoredis.data.effects.strings import SetRange, SetString, SpliceString
 from makoredis.data.keyspace import Database, Keyspace
@@ -12,9 +12,9 @@ KEEP_DEADLINE: Final = -1
 
 def put_string(database: Database, key: bytes, value: bytes, deadline_ms: int) -> Undo:
     """What `SetString` does."""
-    rested, deadline = database.overwrite_resting(key, value, deadline_ms)
+    rested = database.overwrite_resting(key, value, deadline_ms)
     if rested is not None:
-        return PutBack(database.id, key, rested, deadline)
+        return put_back_record(database.id, key, rested)
     old = database.put(key, value)
     deadline = 0 if old is None else database.deadline(key)
     if deadline_ms != deadline and deadline_ms != KEEP_DEADLINE:
