@@ -322,9 +322,11 @@ def test_a_parameter_that_would_stop_the_target_is_left_out(node, file):
 
 
 def test_a_node_that_has_just_joined_and_lists_no_replicas_takes_a_restore(node, file, monkeypatch, look=Target.look):
+    is_early = iter([True, True])  # the node learns the replicas after two requests
+
     def without_replicas(target, *words):
         reply = look(target, *words)
-        for shard in as_dict(reply)["shards"] if words == (b"MAKO", b"STATUS") else ():
+        for shard in as_dict(reply)["shards"] if words == (b"MAKO", b"STATUS") and next(is_early, False) else ():
             shard[shard.index("replicas") + 1] = []
         return reply
 
