@@ -226,7 +226,7 @@ def test_of_several_switches_at_once_one_wins(tmp_path, pair):
     with Writers([a]) as writers, ThreadPoolExecutor() as threads:
         writers.go_on()
         addresses = [Address("127.0.0.1", node.port, "default", "") for node in pair]
-        runs = [Switchover(*addresses, Options((), False, 1 << 30, 600)) for _ in range(3)]
+        runs = [Switchover(*addresses, Options(False, 1 << 30, 600)) for _ in range(3)]
         results = [threads.submit(each.run) for each in runs]
         errors = [str(error) for each in results if (error := each.exception(WAIT_SECONDS))]
     assert len(errors) == 2 and all(each.startswith("another switchover has taken over") for each in errors), errors
