@@ -1,5 +1,6 @@
 """TAG (needs numpy)."""
 
+import re
 from array import array
 from collections.abc import Callable, Iterable, Sequence
 
@@ -13,6 +14,9 @@ from makoredis.search.words import lower_case
 
 _TAG_BYTES = 208
 """What a tag takes without its text and places."""
+_SIGMA, _FINAL_SIGMA = "\u03c3", "\u03c2"
+_SIGMA_AT_END = re.compile(rf"(?<=[^\W\d_]){_SIGMA}(?![^\W\d_])")
+"""This finds the sigmas that end a word, where Greek has the final form."""
 
 
 class Tags:
@@ -32,8 +36,11 @@ class Tags:
         self._has_empty = attribute.has_empty
 
     def normalized(self, tag: str) -> str:
-        """In lower case, unless the attribute is CASESENSITIVE."""
-        return tag if self._is_case_sensitive else lower_case(tag)
+        """Returns a tag in lower case, unless the attribute is CASESENSITIVE.
+
+        A capital sigma has two small forms, and the end of a prefix need not end a word. So both count as one letter.
+        """
+        return tag if self._is_case_sensitive else lower_case(tag).replace(_FINAL_SIGMA, _SIGMA)
 
     def put(self, place: int, values: Sequence[str]) -> None:
         for tag in self._tags(values):
@@ -82,5 +89,6 @@ class Tags:
         return np.concatenate(found) if found else np.empty(0, np.intp)
 
     def living(self, alive: Mask) -> list[str]:
-        """The tags of living documents."""
-        return [tag for tag, places in self.places.items() if alive[seen(places)].any()]
+        """Returns the tags of living documents, with the final sigmas that `normalized` has replaced."""
+        tags = [tag for tag, places in self.places.items() if alive[seen(places)].any()]
+        return tags if self._is_case_sensitive else [_SIGMA_AT_END.sub(_FINAL_SIGMA, tag) for tag in tags]

@@ -135,6 +135,17 @@ def test_a_capital_sigma_has_one_lower_case_in_tags_and_texts(kind, query, word)
     assert server.found(query % word) == ["doc:1"]
 
 
+@pytest.mark.parametrize("stored", ["ΟΔΟΣ ΣΥΡΟΥ", "οδος συρου", "Οδος Συρου"])
+def test_a_tag_with_a_final_sigma_is_found_in_either_case_and_listed_as_it_is_spelled(stored):
+    server = Server("SCHEMA", "t", "TAG", "exact", "TAG", "CASESENSITIVE")
+    server.run("HSET", "doc:1", "t", stored, "exact", "οδοσ")
+    for word in ("ΟΔΟΣ\\ ΣΥΡΟΥ", "οδος\\ συρου", "οδοσ\\ συρου", "ΟΔΟΣ*", "οδος*", "*δος*", "w'οδος*'"):
+        assert server.found(f"@t:{{{word}}}") == ["doc:1"], word
+    assert server.found("@exact:{οδος}") == []
+    listed = [server.run("FT.TAGVALS", "idx", name).members for name in ("t", "exact")]
+    assert listed == [["οδος συρου".encode()], ["οδοσ".encode()]]
+
+
 @pytest.mark.parametrize(
     "command",
     [
