@@ -474,7 +474,7 @@ class Waiting:
         authority = request.authority
 
         def answered() -> None:
-            request.admit(authority)  # only the read has passed the check
+            request.admit(authority)  # the pop has not passed the newer check
             if request.replies == b":0\r\n":
                 self._give_up(waiter)
             else:
@@ -484,6 +484,7 @@ class Waiting:
         request.clear()
         request.set_commands([self.router.leader.handlers.routes.by_name["EXISTS"]], [[b"EXISTS", *waiter.argv[1:-1]]])
         request.require_leader()
+        request.admit(self.shards.authority.known)  # the client needs no right to EXISTS, which it has not sent
         request.continue_with(answered)
         self.router.start(session)
 

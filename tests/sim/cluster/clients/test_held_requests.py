@@ -43,6 +43,13 @@ def test_a_blocked_command_times_out_in_a_pause(command, shards, repeats):
     assert len(replies(worker)) == 1 + repeats and world.ask(2, "EXISTS a") == 0
 
 
+def test_a_worker_that_may_only_pop_times_out_in_a_pause():
+    before = ["ACL SETUSER worker on nopass ~* +blpop", "AUTH worker any", "BLPOP a b 2"]
+    world, worker = blocked_in_a_pause("BLPOP a b 2", 3, before)
+    world.run(1600)
+    assert replies(worker) == ["OK", "OK", None, None]
+
+
 @pytest.mark.parametrize("end", ["close", "kill", "unblock"])
 def test_a_worker_that_has_left_in_a_pause_pops_nothing(end):
     world, worker = blocked_in_a_pause("BLPOP a 0")
