@@ -4,6 +4,9 @@ A hash may hold fields past their deadline. A handler names the fields that it u
 expired ones among them.
 """
 
+from functools import partial
+from typing import Any
+
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import (
     NAN_OR_INFINITY,
@@ -22,7 +25,7 @@ from makoredis.data import events
 from makoredis.data.access import WRONG_TYPE, Access
 from makoredis.data.effects import HashDelete, HashSet
 from makoredis.data.effects.bodies.hashes import hash_set_change
-from makoredis.data.sampling import random_items, random_places
+from makoredis.data.sampling import checked_picks, random_items, random_places
 from makoredis.data.values import Hash
 from resp.numbers import LongDouble, parse_integer
 from resp.replies import OK, Map, Reply
@@ -212,9 +215,13 @@ def hrandfield(access: Access, key: bytes, *options: bytes) -> Reply:
     value = access.stored_hash(key)
     if value is None or count == 0:
         return []
+    if with_values:
+        return checked_picks(partial(_pick_with_values, access, value), count, access.check_reply)
+    return checked_picks(partial(_pick, access, value), count, access.check_reply)
+
+
+def _pick_with_values(access: Access, value: Hash, count: int) -> list[Any]:
     fields = _pick(access, value, count)
-    if not with_values:
-        return fields
     if access.protocol == 2:
         return _with_values(value, fields)
     return [[field, content] for field, content in zip(fields, value.get_all(fields))]

@@ -1,5 +1,7 @@
 """Commands on one set. Those that combine sets are in `sets_combined`."""
 
+from functools import partial
+
 from makoredis.commands.arguments import INT64_MAX, NOT_POSITIVE, SYNTAX_ERROR, pick_count, ranged
 from makoredis.commands.registry import command
 from makoredis.commands.scan_options import parse_cursor, parse_scan_options
@@ -7,7 +9,7 @@ from makoredis.data import events
 from makoredis.data.access import Access
 from makoredis.data.effects import SetAdd, SetRemove
 from makoredis.data.effects.bodies.sets import set_add_change
-from makoredis.data.sampling import random_items, random_place, random_places
+from makoredis.data.sampling import checked_picks, random_items, random_place, random_places
 from makoredis.data.values import Set
 from resp.replies import Reply, SetReply
 
@@ -127,7 +129,7 @@ def srandmember(access: Access, key: bytes, *counts: bytes) -> Reply:
     value = access.set(key)
     if value is None or count == 0:
         return []
-    return _pick(access, value, count)
+    return checked_picks(partial(_pick, access, value), count, access.check_reply)
 
 
 def _pick(access: Access, value: Set, count: int) -> list[bytes]:

@@ -1,6 +1,7 @@
 """Sorted sets: the commands on single members. Ranges, combinations and pops have files of their own."""
 
 import math
+from functools import partial
 from typing import Final
 
 from makoredis.base.errors import ClientError
@@ -18,7 +19,7 @@ from makoredis.data import events
 from makoredis.data.access import WRONG_TYPE, Access
 from makoredis.data.effects import SortedSetPut, SortedSetRemove
 from makoredis.data.effects.bodies.sorted_sets import sorted_set_put_change
-from makoredis.data.sampling import random_place, random_places
+from makoredis.data.sampling import checked_picks, random_place, random_places
 from makoredis.data.values import SortedSet
 from resp.numbers import format_double
 from resp.replies import NULL_ARRAY, Reply
@@ -211,9 +212,13 @@ def zrandmember(access: Access, key: bytes, *options: bytes) -> Reply:
     value = access.sorted_set(key)
     if value is None or count == 0:
         return []
+    if with_scores:
+        return checked_picks(partial(_random_pairs, access, value), count, access.check_reply)
+    return checked_picks(partial(_random_members, access, value), count, access.check_reply)
+
+
+def _random_pairs(access: Access, value: SortedSet, count: int) -> list[object]:
     members = _random_members(access, value, count)
-    if not with_scores:
-        return members
     return pairs_reply(access, members, [score for member in members if (score := value.get(member)) is not None])
 
 

@@ -1,6 +1,12 @@
 """Random choice for commands. `Random.sample` is interpreted, and slower than the rest of a command."""
 
+from collections.abc import Callable
 from random import Random
+from typing import Any, Final
+
+from resp.encode import estimated_size
+
+_UNCHECKED_PICKS: Final = 1024
 
 
 def random_place(rng: Random, size: int) -> int:
@@ -24,3 +30,21 @@ def random_places(rng: Random, size: int, count: int) -> list[int]:
 def random_items(rng: Random, items: list[bytes], count: int) -> list[bytes]:
     """The items at `random_places`."""
     return [items[at] for at in random_places(rng, len(items), count)]
+
+
+def checked_picks(pick: Callable[[int], list[Any]], count: int, check_reply: Callable[[int], None]) -> list[Any]:
+    """Returns `pick(count)`. A negative count asks for any number of repetitions, so those are drawn in pieces.
+
+    Each piece doubles the reply, whose size is checked before the next one.
+    """
+    if count >= -_UNCHECKED_PICKS:
+        return pick(count)
+    reply: list[Any] = []
+    size = done = 0
+    while done < -count:
+        check_reply(size)
+        wanted = min(max(done, _UNCHECKED_PICKS), -count - done)
+        piece = pick(-wanted)
+        reply += piece
+        size, done = size + estimated_size(piece), done + wanted
+    return reply

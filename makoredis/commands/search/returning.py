@@ -23,9 +23,13 @@ FieldsOf = Callable[[bytes, Value], Fields]
 _KEY: Final = b"__key"
 
 
-def fields_reader(definition: Definition, request: Request) -> FieldsOf:
-    """What a request shows of each document: never the fields that tell the index about it."""
-    read = _json_reader(definition, request) if definition.is_json else _hash_reader(definition, request)
+def fields_reader(definition: Definition, request: Request, check_reply: Callable[[int], None]) -> FieldsOf:
+    """What a request shows of each document: never the fields that tell the index about it.
+
+    Args:
+        check_reply: gets the size of a JSON document's fields as they are made, because each is a copy.
+    """
+    read = _json_reader(definition, request, check_reply) if definition.is_json else _hash_reader(definition, request)
     hidden = definition.hidden_fields()
     if not hidden:
         return read
@@ -77,7 +81,7 @@ def _all_fields(key: bytes, value: Value) -> Fields:
 # -- JSON documents
 
 
-def _json_reader(definition: Definition, request: Request) -> FieldsOf:
+def _json_reader(definition: Definition, request: Request, check_reply: Callable[[int], None]) -> FieldsOf:
     paths = [(b"$", b"$", False)] if request.returned is None else _paths(definition, request)
     if request.returned is None and request.sort_by is not None and request.has_arrays:
         attribute = definition.attribute(request.sort_by)
@@ -86,6 +90,7 @@ def _json_reader(definition: Definition, request: Request) -> FieldsOf:
     def fields_of(key: bytes, value: Value) -> Fields:
         assert isinstance(value, Document)
         fields: Fields = {}
+        size = 0
         for name, path, _ in paths:
             if path == _KEY:
                 fields[name] = key
@@ -95,6 +100,8 @@ def _json_reader(definition: Definition, request: Request) -> FieldsOf:
                     fields[name] = value_text(found[0])
                 elif found and found[0] != []:
                     fields[name] = encode(found)
+                size += len(fields.get(name) or b"")
+                check_reply(size)
         return fields
 
     return fields_of

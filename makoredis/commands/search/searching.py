@@ -103,6 +103,7 @@ class _Reader:
 
     def __init__(self, access: Access, matching: "Matching", request: Request, node: Node) -> None:
         self._access = searched(access)
+        self._check_reply = access.check_reply
         self._matching = matching
         self._index = matching.index
         self._request = request
@@ -117,14 +118,20 @@ class _Reader:
         ]
 
     def hits(self, ranking: Ranking, skipped: int) -> list[Hit]:
-        """The documents of a ranking behind the first ones."""
+        """The documents of a ranking behind the first ones.
+
+        The reply's limit holds for the page that this shard would show alone, and for each other document by itself.
+        """
         request, index = self._request, self._index
-        fields_of = fields_reader(index.definition, request)
+        fields_of = fields_reader(index.definition, request, self._check_reply)
         highlight = highlighter(index, self._node, request) if request.is_highlighted and request.has_content else None
-        hits = []
+        hits: list[Hit] = []
+        page, size = range(request.offset, request.offset + request.count), 0
         for place, score in zip(ranking.places[skipped:].tolist(), ranking.scores[skipped:].tolist()):
             key, sort_key = index.keys[place], ranking.sort_key_of(place)
             fields = self._fields(place, sort_key, fields_of) if request.has_content else {}
+            size = (size if skipped + len(hits) in page[1:] else 0) + sum(map(len, filter(None, fields.values())))
+            self._check_reply(size)
             if highlight is not None:
                 highlight(fields, index.languages[place])
             payload = self._payload_of(key) if request.has_payloads else b""

@@ -1,5 +1,6 @@
 """Vector sets: the commands on elements and on the whole. `vector_similarity.py` has those that search."""
 
+from functools import partial
 from itertools import islice
 from typing import Final
 
@@ -12,6 +13,7 @@ from makoredis.commands.registry import command
 from makoredis.commands.vectors.arguments import INVALID_VECTOR, dimension_mismatch, fitted, parse_vector
 from makoredis.data.access import Access
 from makoredis.data.effects import VectorSetDescribe, VectorSetPut, VectorSetRemove
+from makoredis.data.sampling import checked_picks, random_items
 from makoredis.data.values.vector_set import (
     LINKS_DEFAULT,
     LINKS_MAX,
@@ -193,7 +195,7 @@ def vrandmember(access: Access, key: bytes, *options: bytes) -> Reply:
     if not options:
         return names[access.rng.randrange(len(names))]
     if count < 0:
-        return [names[access.rng.randrange(len(names))] for _ in range(-count)]
+        return checked_picks(partial(random_items, access.rng, names), count, access.check_reply)
     return access.rng.sample(names, min(count, len(names)))
 
 

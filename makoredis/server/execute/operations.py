@@ -112,6 +112,8 @@ class Look(Wire, tag=3):
     """The index that a question is about (`makoredis.commands.search.questions`)."""
     client: tuple[int, str, bytes] | None = None
     """Its node's incarnation, its address and its name, for the slow log."""
+    reply_bytes_max: int = 0
+    """See `Request.reply_bytes_max`; from feature level 11 on."""
 
 
 class Expire(Wire, tag=4):

@@ -17,7 +17,7 @@ from makoredis.cluster.net.batch_messages import Result, Stop
 from makoredis.cluster.node import Node
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.commands.time_series.selections import SELECTIONS, find, parse
-from makoredis.data.access import Access
+from makoredis.data.access import REPLY_BYTES_CEILING, Access
 from makoredis.data.effects import Delete, PutValue
 from makoredis.data.slot_table import POSITION_MAX
 from makoredis.data.values import Hash
@@ -334,6 +334,7 @@ def answer(handlers: Handlers, access: Access, asked: Asked) -> Looked:
 def look(handlers: Handlers, access: Access, operation: Look, route: Route | None = None) -> Looked:
     """Runs DBSIZE, KEYS, RANDOMKEY, SCAN, a selection of time series or a question to an index on one shard."""
     access.is_replica = access.may_await_index = True
+    access.reply_room = operation.reply_bytes_max or REPLY_BYTES_CEILING
     access.select(operation.database)
     started = monotonic()
     catalog, access.space.catalog = access.space.catalog, handlers.scripting.node.definitions().catalog

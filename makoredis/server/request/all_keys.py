@@ -17,6 +17,7 @@ from typing import Any
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal, ReplyTooLong
+from makoredis.base.levels import REPLY_LIMITS
 from makoredis.base.record import from_wire_text, wire_encode
 from makoredis.cluster.group.full_disk import refusal_for
 from makoredis.commands.databases import flushed_definitions
@@ -159,7 +160,9 @@ class AllKeys:
                 self.answer(session, route, argv, error, 0)
                 return
             words = with_dialect(route.name, argv[2:], space.config.search_dialect)
-            operation = Look(0, [*argv[:2], *words], definition=definition, client=operation.client)
+            limit = self.router.conditions.reply_limit.step_bytes_max if self.node.levels.active >= REPLY_LIMITS else 0
+            client, room = operation.client, session.reply_limit(limit)
+            operation = Look(0, [*argv[:2], *words], definition=definition, client=client, reply_bytes_max=room)
         # As in Redis's cluster, where clients ask any node for time series.
         everything = [int(each) for each in self.shards.slots.shards]
         shards = everything if route.name in SELECTIONS or route.name in QUESTIONS else self.shares.shards_of(session)

@@ -20,6 +20,10 @@ def repeat(*words):
     return list(words) * TIMES
 
 
+def aliases(path):
+    return [word for number in range(TIMES) for word in (path, "AS", f"a{number}")]
+
+
 def block(*commands):
     return [["MULTI"], *commands, ["EXEC"]]
 
@@ -38,6 +42,8 @@ TOO_LONG = {
     "xclaim": [["XCLAIM", "stream", "g", "d", "0", *repeat("1-0")]],
     "json.mget": [["JSON.MGET", *repeat("json"), "$"]],
     "json.get": [["JSON.GET", "json", "NEWLINE", VALUE, "$.numbers"]],
+    "ft.search": [["FT.SEARCH", "hashes", "*", "RETURN", str(3 * TIMES), *aliases("f")]],
+    "ft.search of json": [["FT.SEARCH", "documents", "*", "RETURN", str(3 * TIMES), *aliases("$.text")]],
     "command docs": [["COMMAND", "DOCS", *repeat("set")]],
     "script": [
         ["EVAL", "local v, t = redis.call('GET', KEYS[1]), {} for i = 1, 1000 do t[i] = v end return t", "1", "a"]
@@ -61,6 +67,8 @@ def world(request, monkeypatch):
         *(f"XADD stream 1-0 f {VALUE}", "XGROUP CREATE stream g 0", "XREADGROUP GROUP g c STREAMS stream >"),
         *(f'JSON.SET json $ {{"text":"{VALUE}","numbers":[{",".join(repeat("1"))}]}}', "SET {a}kept 1"),
     )
+    world.ask(1, "FT.CREATE hashes SCHEMA t TAG", "FT.CREATE documents ON JSON SCHEMA $.t AS t TAG")
+    assert [world.ask(1, f"FT.SEARCH {index} * NOCONTENT")[0] for index in ("hashes", "documents")] == [1, 1]
     for node in world.members:
         assert world.ask(node, ["CONFIG", "SET", "client-output-buffer-limit", f"normal {LIMIT} 0 0"]) == "OK"
     return world
@@ -83,9 +91,30 @@ def test_a_long_reply_is_refused_before_it_is_built(world):
     assert world.ask(1, "EXISTS {a}kept") == 1 and world.ask(1, "HTTL hash FIELDS 1 f") == [-1]
 
 
+PICKS = ["SRANDMEMBER s {}", "HRANDFIELD h {}", "HRANDFIELD h {} WITHVALUES", "ZRANDMEMBER z {} WITHSCORES"]
+
+
+@pytest.mark.parametrize("command", [*PICKS, "VRANDMEMBER v {}"])
+def test_random_elements_with_repetitions_stop_at_the_limit(monkeypatch, command):
+    world, word = limited_world(monkeypatch, size=1), "w" * 40
+    world.ask(1, f"SADD s {word}", f"HSET h {word} {word}", f"ZADD z 1 {word}", f"VADD v VALUES 1 1 {word}")
+    tracemalloc.start()
+    reply = world.ask(1, command.format(-200_000))
+    peak = tracemalloc.get_traced_memory()[1]
+    tracemalloc.stop()
+    assert ERROR in str(reply) and peak < 1_500_000, peak
+    assert world.ask(1, command.format(-2100)) == world.ask(1, command.format(-1)) * 2100
+
+
 def test_a_reply_within_the_limit_arrives_whole_even_if_one_shard_has_nearly_all_of_it(world):
     for node in world.members:
         assert last_reply(world, node, [["MGET", *["a"] * 8, "b"]]) == [VALUE] * 9
+
+
+def test_a_late_page_of_a_search_is_within_the_limit_although_the_pages_before_it_are_not(world):
+    world.ask(1, *[f"HSET {{a}}{number} t page f {VALUE}" for number in range(30)])
+    for node in world.members:
+        assert world.ask(node, "FT.SEARCH hashes @t:{page} RETURN 1 f LIMIT 25 5")[2::2] == [["f", VALUE]] * 5
 
 
 def test_a_script_may_read_more_than_it_may_return(world):
