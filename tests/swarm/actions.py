@@ -14,7 +14,10 @@ from tests.swarm.tours import Tour
 
 ACTIONS = Events()
 NODES_MAX, SHARDS_MAX = 6, 5
-NOT_DRAWN = {"It reads and changes no data of a cluster.": "demo example init"}
+NOT_DRAWN = {
+    "It reads and changes no data of a cluster.": "demo example init",
+    "It needs ssh and the hosts of init. The rows of faults and upgrades restart nodes.": "restart",
+}
 
 
 def _ok(run, rng, *words):
