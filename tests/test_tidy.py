@@ -399,7 +399,7 @@ def test_the_source_cites_only_records_that_exist() -> None:
 
 
 def test_what_the_architecture_names_is_there() -> None:
-    text = (ROOT / "docs/architecture.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs/internals/architecture.md").read_text(encoding="utf-8")
     methods = {
         f"{node.name}.{each.name}"
         for path in _files(*CODE)

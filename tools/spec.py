@@ -1,4 +1,4 @@
-"""Checks the TLA+ specification of the transaction protocol with TLC (docs/spec/README.md): `make spec`.
+"""Checks the TLA+ specification of the transaction protocol with TLC (docs/internals/spec/README.md): `make spec`.
 
     python -m tools.spec JAR [NAME ...]    (JAR: TLC's tla2tools.jar; NAME: these runs only)
 
@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parent.parent
-SPEC = ROOT / "docs" / "spec"
+SPEC = ROOT / "docs" / "internals" / "spec"
 REPORTS = ROOT / "build" / "spec"
 THEOREMS = """
 INVARIANTS AcknowledgedIsDurable NoReplyIsDirty StrictlySerializable SnapshotIsConsistent EpochEndsOnce ReplicasAgree
@@ -24,12 +24,12 @@ PROPERTIES FinalIsForEver AnsweredIsForEver SnapshotIsStable
 
 
 class Run(NamedTuple):
-    """What TLC is given; the names are those of definitions in docs/spec/Check.tla."""
+    """What TLC is given; the names are those of definitions in docs/internals/spec/Check.tla."""
 
     workload: str
     leaders: str
     rule: str = ""
-    """A definition of docs/spec/Mako.tla, `<-`, and what takes its place."""
+    """A definition of docs/internals/spec/Mako.tla, `<-`, and what takes its place."""
     fails: str = ""
     """The theorem that TLC must find violated."""
     walks: int = 0

@@ -33,7 +33,7 @@ class Skew:
 class HybridClock:
     """One shard's clock on one node. Invariant: `last` never decreases, and no two `tick`s return the same.
 
-    It also gives commands their time, which therefore follows the order of timestamps (docs/protocol.md, "Time").
+    It also gives commands their time, which therefore follows the order of timestamps (protocol.md, "Time").
     """
 
     __slots__ = ("_placed", "fixed_ts", "last", "now_us", "shown_us", "skew")

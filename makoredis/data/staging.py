@@ -1,4 +1,4 @@
-"""Copies a list or stream to another shard a few pages at a time, while it changes (docs/protocol.md, Slot migration).
+"""Copies a list or stream to another shard a few pages at a time, while it changes (protocol.md, Slot migration).
 
 This is the pre-copy of a live migration (Clark et al., NSDI '05). A page never changes, so the source needs no record
 of writes: it remembers which pages the target has, and compares them with the value as it is. Each *pass* sends the

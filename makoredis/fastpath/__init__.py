@@ -5,5 +5,5 @@ executes and logs it as usual, and to the other voters. Each keeps it in a `pool
 fast `quorum` has it. A new leader's `recovery` finds such requests and executes those that its log lacks. `adaptive`
 measures whether all this pays.
 
-docs/protocol.md has the argument. The drivers are `cluster/group/fast_path.py` and `server/request/fast_path.py`.
+protocol.md has the argument. The drivers are `cluster/group/fast_path.py` and `server/request/fast_path.py`.
 """

@@ -1,4 +1,4 @@
-"""Serves clients: from the bytes of a connection to a reply (docs/architecture.md).
+"""Serves clients: from the bytes of a connection to a reply (docs/internals/architecture.md).
 
 A folder imports only from those below it. `server` builds the stages and connects them.
 

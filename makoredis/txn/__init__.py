@@ -1,6 +1,6 @@
 """Transactions: speculative execution at a shard's leader, and replies that wait until nothing can be lost (pure).
 
-docs/protocol.md explains the protocol. `entries` are what the log carries (`encoding`), and a `gate` is what a reply
+protocol.md explains the protocol. `entries` are what the log carries (`encoding`), and a `gate` is what a reply
 waits for.
 
 * `watermark`: when a transaction is final

@@ -1,4 +1,4 @@
-"""Decides what a start does, before it changes anything (docs/adr/0195). docs/architecture.md shows the table.
+"""Decides what a start does, before it changes anything (docs/adr/0195). architecture.md shows the table.
 
 `command_line` carries out the outcomes that prepare a directory. Whatever then opens the store, be it that command, a
 worker, the library or a simulation, passes `settings_to_open`.

@@ -1,4 +1,4 @@
-"""From a shard's keys to the blocks of a checkpoint, one run at a time (docs/protocol.md, "Blocks").
+"""From a shard's keys to the blocks of a checkpoint, one run at a time (docs/internals/protocol.md, "Blocks").
 
 A changed key gets a row over its block, until the run is worn. Then one batch replaces the run's block, and deletes the
 rows of all keys that the new one stands for. The other keys are *apart*, and have a row when that batch is written:

@@ -1,7 +1,7 @@
 """How new a node's snapshot of all shards is.
 
 It shows what the watermarks of *all* shards cover, and that of an idle shard stands still. A node with READONLY readers
-or listeners does two things about that (docs/protocol.md, "Who waits is told at once"):
+or listeners does two things about that (docs/internals/protocol.md, "Who waits is told at once"):
 
 * It registers its `Interest` with its peers, whose leaders then hold back no entry and no commit index for it.
 * When a commit waits for other shards, it asks these to follow. One such round is in flight, so rounds cover more as

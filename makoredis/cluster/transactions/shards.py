@@ -1,5 +1,5 @@
 """All groups of a node: drives their participants, the coordinator of its clients' transactions, and
-what the node knows of everybody's logs (docs/protocol.md).
+what the node knows of everybody's logs (docs/internals/protocol.md).
 
 The metadata group is driven like a shard. It has a watermark and a snapshot of its own, and takes no part in
 transactions over several shards.

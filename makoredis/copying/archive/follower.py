@@ -1,6 +1,6 @@
 """Follows the committed logs of all groups, and works out up to which timestamp the archive is complete.
 
-That is the global watermark over the archived entries (docs/protocol.md): the lowest `closed_ts` of all groups.
+That is the global watermark over the archived entries (protocol.md): the lowest `closed_ts` of all groups.
 As on a node, it stands still while a newer shard set is known to exist. Only committed entries are read, so it does not
 matter which replica has them, or whether that one still leads.
 """

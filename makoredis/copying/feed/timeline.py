@@ -1,6 +1,6 @@
 """Puts the transactions of all logs in timestamp order, and leaves out the void ones.
 
-Conflicting transactions have different timestamps, and all records of one transaction have the same (docs/protocol.md).
+Conflicting transactions have different timestamps, and all records of one transaction have the same (protocol.md).
 So everything with one timestamp is one item, and no transaction is split. An item is released when all logs are closed
 up to it; the epoch ends that decide it are known by then.
 """

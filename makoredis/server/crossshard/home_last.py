@@ -4,7 +4,7 @@
       ▲                                                                     │
       └──────────── it has lacked a key, or one of its own is taken ────────┘
 
-The home's keys are never locked (docs/protocol.md, "Home last"). A home has one loan in flight for each set of lenders,
+The home's keys are never locked (protocol.md, "Home last"). A home has one loan in flight for each set of lenders,
 so loans grow with the load. It never waits while it has a loan: a guest that cannot run goes into a later one.
 The tries of blocked clients that a push has woken together are guests too. They run in the order of their queue.
 

@@ -1,4 +1,4 @@
-"""Which requests over several shards run *home last*, and where (docs/protocol.md, "The choice of a way").
+"""Which requests over several shards run *home last*, and where (docs/internals/protocol.md, "The choice of a way").
 
 A group commit locks all keys of its scripts for a round trip, and is cheapest per request. A loan costs more, and never
 locks its home's keys. So a script goes to a home only if it has a hot key, as this node's own clients show. Where

@@ -2,7 +2,7 @@
 
 A *choice* is one path, shard and length under one sequence number. `least` is the path that earlier choices have shown
 a request to need. It only moves on, in the order BATCH, SIGNED, HOME, ALONE, FETCH. Neither function writes to a
-request or a session; the `router` does what they say. docs/architecture.md lists the rules by their numbers.
+request or a session; the `router` does what they say. docs/internals/architecture.md lists the rules by their numbers.
 """
 
 from typing import Final

@@ -1,4 +1,4 @@
-"""The request of one of this node's clients: its attempts, and the table of its states (docs/architecture.md)."""
+"""The request of one of this node's clients: its attempts, and the table of its states (architecture.md)."""
 
 from collections.abc import Callable
 from enum import IntEnum

@@ -1,4 +1,4 @@
-"""The client's node coordinates a cross-shard transaction: order first, then execute (docs/protocol.md).
+"""The client's node coordinates a cross-shard transaction: order first, then execute (docs/internals/protocol.md).
 
 All participants are asked at once. Each proposes a timestamp, and the largest is the transaction's. With it,
 

@@ -1,4 +1,4 @@
-"""The choice of the `Way` in which an attempt asks the shards (docs/protocol.md, "The choice of a way").
+"""The choice of the `Way` in which an attempt asks the shards (docs/internals/protocol.md, "The choice of a way").
 
 The agreed order always works, and costs a round trip. A first attempt takes a shorter way if that is likely to succeed.
 """

@@ -1,5 +1,5 @@
 """A shard's leader in one epoch: executes ahead of the log, takes part in cross-shard commits, and decides what may
-be shown (Mako §4, §5; docs/protocol.md).
+be shown (Mako §4, §5; docs/internals/protocol.md).
 
 Inputs: `tick`, `submit`, `step`, `proposed`, `chosen`, `settle` (after the node's `Knowledge` has grown), `advance_to`
 (with the node's snapshot). Outputs: `take_entry` (to propose), `take_output` (messages, replies, a watermark to

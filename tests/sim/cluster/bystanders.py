@@ -2,7 +2,7 @@
 
 The seed draws the deployment, the fault, the clients' requests and how hot their keys are. Other clients of the same
 nodes may use the lost shard meanwhile, with keys of their own. Two limits of a watermark apply to these *users*
-(docs/protocol.md, "Limits"): their round trips to a slow node delay it, and a lost home holds it back for a while.
+(protocol.md, "Limits"): their round trips to a slow node delay it, and a lost home holds it back for a while.
 A *neighbour* of the bystanders uses only their shards, but shares its keys with a user on another node.
 Bystanders that have *roamed* have used all shards until shortly before the fault. They pause while it begins, because a
 request that shares a group commit with a user at that moment may wait for the election.
@@ -22,7 +22,7 @@ WAIT_MS_MAX = 120
 WAIT_MS_MAX_BESIDE_USERS = 250
 """Their places hold the watermark back until their coordinator finds the shard late, or their prepare times out."""
 WAIT_MS_LIMIT = 1500
-"""Three election timeouts: the limit of docs/protocol.md for a request that shares a group with an exposed one."""
+"""Three election timeouts: the limit of protocol.md for a request that shares a group with an exposed one."""
 RATE_SHARE_MIN = 0.6
 TRANSFER = b"redis.call('DECR', KEYS[1]) return redis.call('INCR', KEYS[2])"
 REQUESTS = {

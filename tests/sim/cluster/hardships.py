@@ -187,7 +187,7 @@ class Hardships(Waits):
         return {shard for shard in self.shards if all(each.has_group(shard) for each in nodes)}
 
     def _place(self, group: Group, victim: Any) -> tuple[list[int], list[Any]]:
-        """The transactions of a node with slow links delay those of others (docs/protocol.md), so it has no clients."""
+        """The transactions of a node with slow links delay those of others (protocol.md), so it has no clients."""
         avoids_victims = group.is_apart or group.kind in ("queue", "timed") or self.drawn["fault"] == "slow link"
         world, avoids = self.world, self.victims if avoids_victims else []
         shards = [each for each in self.shards if not (group.is_apart and each in self.lost)]

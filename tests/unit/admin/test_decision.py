@@ -34,7 +34,7 @@ def data(tmp_path):
 
 
 def test_the_documented_table_gives_every_outcome():
-    section = (ROOT / "docs/architecture.md").read_text().partition("### The start\n")[2].partition("\n#")[0]
+    section = (ROOT / "docs/internals/architecture.md").read_text().partition("### The start\n")[2].partition("\n#")[0]
     rows = [[cell.strip() for cell in line.split("|")[1:-1]] for line in section.splitlines() if line[:1] == "|"][2:]
     used = set()
 

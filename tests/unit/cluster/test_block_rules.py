@@ -1,4 +1,4 @@
-"""Each rule of replay over blocks is needed (docs/protocol.md, "Blocks"): its story fails when it is broken."""
+"""Each rule of replay over blocks is needed (protocol.md, "Blocks"): its story fails when it is broken."""
 
 import pytest
 

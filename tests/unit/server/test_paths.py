@@ -1,4 +1,4 @@
-"""The rule of routing, against the list and the table of docs/architecture.md, without a node."""
+"""The rule of routing, against the list and the table of docs/internals/architecture.md, without a node."""
 
 import ast
 from itertools import product

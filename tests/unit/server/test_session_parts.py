@@ -35,7 +35,7 @@ def test_only_identity_and_routing_outlast_a_request():
 
 
 def test_the_table_of_transitions_is_total_and_documented():
-    text = (Path(__file__).parents[3] / "docs/architecture.md").read_text(encoding="utf-8")
+    text = (Path(__file__).parents[3] / "docs/internals/architecture.md").read_text(encoding="utf-8")
     for event, row in TRANSITIONS.items():
         assert len(row) == len(State)
         cells = " | ".join("" if state is None else state.name.lower() for state in row)

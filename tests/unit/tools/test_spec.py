@@ -1,4 +1,4 @@
-"""The specification of the transaction protocol (docs/spec): what TLC checks within seconds, if it is there."""
+"""The specification of the transaction protocol (Mako.tla): what TLC checks within seconds, if it is there."""
 
 import shutil
 import subprocess

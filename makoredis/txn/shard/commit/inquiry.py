@@ -1,4 +1,4 @@
-"""What becomes of a transaction whose coordinator is silent (docs/protocol.md, "Participants agree").
+"""What becomes of a transaction whose coordinator is silent (docs/internals/protocol.md, "Participants agree").
 
 A participant whose coordinator is silent queries the others. Both sides of a query freeze their votes: they accept a
 commit only from another participant, no longer from the coordinator. So the votes cannot change while they

@@ -1,4 +1,4 @@
-"""A shard lends keys to another shard's leader, which runs a transaction on them (`home`; docs/protocol.md).
+"""A shard lends keys to another shard's leader, which runs a transaction on them (`home`; docs/internals/protocol.md).
 
 A lender votes without a place, because the timestamp is unknown until the home has run. So it waits for the places on
 its keys to end, and holds nothing meanwhile: those may wait for proposals that another loan keeps back. Later places

@@ -1,4 +1,4 @@
-"""A shard locks, votes and commits (Mako §4; docs/protocol.md).
+"""A shard locks, votes and commits (Mako §4; docs/internals/protocol.md).
 
 A transaction that has voted holds its locks and is not in the keyspace: it was run once, for its results and effects,
 and rolled back. A commit appends its effects. It votes at its place (`ordering`), or at once if it may *try* and nobody

@@ -1,4 +1,4 @@
-"""Each rule by which a restart skips a logged effect is needed (docs/protocol.md, "Effects that are skipped").
+"""Each rule by which a restart skips a logged effect is needed (protocol.md, "Effects that are skipped").
 
 Every story writes while a checkpoint captures its rows. `RestartChecker` then compares a restart with memory.
 The mutations run without blocks, whose rules have theirs in tests/unit/cluster/test_block_rules.py.

@@ -1,5 +1,5 @@
 ---------------------------------- MODULE Mako ----------------------------------
-(* Transactions over several shards, as docs/protocol.md describes them and makoredis/txn executes them.
+(* Transactions over several shards, as docs/internals/protocol.md describes them and makoredis/txn executes them.
 
    Leaders execute ahead of replication, and only replies wait. Consensus is taken as given: each shard has a log whose
    chosen entries are in the log of every later leader, in order; of the rest any part may survive. A deposed leader
@@ -388,7 +388,7 @@ Next ==
 Spec == Init /\ [][Next]_vars
 
 --------------------------------------------------------------------------------
-(* The theorems of docs/protocol.md. *)
+(* The theorems of docs/internals/protocol.md. *)
 
 \* What is acknowledged is durable, on all shards; and what is final stays so.
 IsDurable(t) == \A k \in Writes[t] : IsFinal(Home[k], t)
