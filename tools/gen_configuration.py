@@ -62,7 +62,7 @@ NODE_KEYS = {
     "host": "Address for clients and peers.",
     "port": "Port for clients.",
     "tls_port": "Port for TLS clients; 0: the value of `tls-port`. With a TLS port, `port: 0` disables the plain port.",
-    "cluster_client_port": "Port that `CLUSTER SLOTS` names, [for cluster clients](connecting.md#cluster-clients); "
+    "cluster_client_port": "Port that `CLUSTER SLOTS` names, [for cluster clients](shards.md#cluster-clients); "
     "0: they use `port`.",
     "cluster_client_tls_port": "The same with TLS; 0: they use `tls_port`.",
     "cluster_replica_port": "Port at which a master is also listed as a replica; 0: none.",
@@ -152,7 +152,7 @@ MEANINGS = {
     "maxmemory-eviction-tenacity": (
         "Time limit of one round of eviction: 10 is 0.5 ms per command and 10 ms in all, 100 is no limit."
     ),
-    "cold-values": "`yes`: near `maxmemory`, rarely used values [stay on disk only](tuning.md#more-data-than-memory). "
+    "cold-values": "`yes`: near `maxmemory`, rarely used values [stay on disk only](cold-values.md). "
     "`always` drops every value as soon as it may, for tests.",
     "unpacked-keys": "makoredis only: how many small keys stay [unpacked](tuning.md#packed-keys) on a node. A higher "
     "number trades memory for CPU time; 0 packs every key at once, for tests.",

@@ -10,7 +10,7 @@
 #   sh conf/deploy/kubernetes-update.sh -f conf/deploy/kubernetes.yml
 #
 # That includes the Secrets and `replicas`. Do not use `kubectl scale`: the next `kubectl apply` would take the added
-# pods away at once. docs/production.md, "Kubernetes", has the rest.
+# pods away at once. docs/kubernetes.md has the rest.
 apiVersion: v1
 kind: Secret
 metadata:

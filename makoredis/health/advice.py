@@ -46,7 +46,8 @@ class Cause(Enum):
     )
     NODE_DOWN = (
         "The other nodes still serve all data. Clients of a node that is down have to connect to another.",
-        "Start it with its usual command; `--node` takes its name or its id. If it is lost, run `makoctl replace`.",
+        "Start it with its usual command; `--node` takes its name or its id. "
+        "If it is lost, add a new node, and then run `makoctl remove ID`.",
     )
     NODE_MISSING = (
         "A node that is down does not count towards any majority.",

@@ -1,6 +1,6 @@
 """What the differential tests leave out where they talk to several nodes or shards (`make test-shards`), and why.
 
-Each reason is a way in which such a server differs from one Redis; docs/compatibility.md and docs/limits.md have those
+Each reason is a way in which such a server differs from one Redis; docs/compatibility.md has those
 that users can see.
 A test is named by its file and the start of its name.
 """

@@ -82,7 +82,7 @@ def test_every_sampled_scene_and_every_exception_exists():
 
 
 def test_the_manual_shows_the_same_exceptions():
-    manual = (Path(__file__).parents[2] / "docs/limits.md").read_text()
+    manual = (Path(__file__).parents[2] / "docs/compatibility.md").read_text()
     table = manual.partition("## Costs that grow")[2].partition("\n## ")[0]
     reasons = [row.reason for row in work.exceptions() if ", as in Redis" not in row.reason]
     assert re.findall(r"(?m)^\| .* \| (.*) \|$", table)[1:] == reasons

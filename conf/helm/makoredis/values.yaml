@@ -1,4 +1,4 @@
-# docs/production.md, "Kubernetes", has the steps. values.schema.json refuses a misspelled key.
+# docs/kubernetes.md has the steps. values.schema.json refuses a misspelled key.
 
 # For a parent chart's `condition`. This chart does not read it.
 enabled: true

@@ -44,7 +44,7 @@ def metric(node: Node, name: str) -> float:
 
 
 def test_the_recipe_undoes_a_flushall(tmp_path: Path, target: Node) -> None:
-    page = (ROOT / "docs/restore.md").read_text()
+    page = (ROOT / "docs/backup.md").read_text()
     block = page.partition("## Undo a FLUSHALL")[2].split("```")[1]
     look, restore = [shlex.split(line)[2:] for line in block.splitlines() if line.startswith("$ makoctl")]
     with (

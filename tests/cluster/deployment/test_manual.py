@@ -20,7 +20,7 @@ from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
 from tools.ports import free_ports
 
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-PAGES = ("operations", "cluster-changes", "recovery", "security", "connecting", "monitoring", "tuning")
+PAGES = ("operations", "shards", "regions", "recovery", "security", "connecting", "monitoring", "tuning")
 OPERATIONS = "".join((ROOT / f"docs/{page}.md").read_text(encoding="utf-8") for page in PAGES)
 
 

@@ -182,7 +182,7 @@ def move_everything(cluster: Cluster, asked: Node, shard: int, victim: Node | No
 @pytest.mark.sample(1)
 @pytest.mark.parametrize(("nodes", "shards"), [(1, 1), (3, 1), pytest.param(3, 3, marks=pytest.mark.long)])
 def test_a_shard_is_added_while_clients_go_on(tmp_path: Path, nodes: int, shards: int) -> None:
-    """As docs/cluster-changes.md says: one node after the other is restarted with a configuration that has one more."""
+    """As docs/shards.md says: one node after the other is restarted with a configuration that has one more."""
     with Cluster(tmp_path, nodes, **{**SETTINGS, "shards": shards, "first_shards": 0}).start() as cluster:
         client = cluster[1].client()
         keys = {f"key:{number}": str(number) for number in range(300)}

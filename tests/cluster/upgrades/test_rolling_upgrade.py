@@ -1,4 +1,4 @@
-"""A cluster is upgraded from the previous release while it serves, as docs/cluster-changes.md describes it."""
+"""A cluster is upgraded from the previous release while it serves, as docs/operations.md describes it."""
 
 import json
 import time
