@@ -67,6 +67,7 @@ def start(told: Path, cluster_id: str, damage: str, *words: str) -> Loaded | Non
         (command_line, "serve", serve),
         (command_line, "restart", lambda _, reason: restarts.append(reason)),
         (joining, "Wire", lambda *_: wire),
+        (joining, "connect_as_node", lambda *_: wire),
         (serving, "_listen_for_peers", lambda *_: None),
         (survivor, "_is_running", lambda _: False),
         (DiskSpace, "place_ballast", lambda _: None),  # each recorded moment would hold a copy
