@@ -47,9 +47,9 @@ def main(arguments: list[str]) -> int:
             if not (options.resume_only or following.is_meant(source, target)):
                 if len(options.source) > 1 and sentinels is None:
                     raise Failed(f"{source.place} is no running makoredis; a Redis is named by one address")
+                follower = Follower(source, target, Path(folder), options.timeout or 0.0)
                 if not options.users:
                     _check_protection(source, target)
-                follower = Follower(source, target, Path(folder), options.timeout or 0.0)
                 follower.plan(sentinels, cuts_over=cuts_over, copies_users=options.users)
                 return follower.run(replaces=replaces, verifies=verifies, keeps_others=options.keep_others)
             if cuts_over:
