@@ -2,13 +2,41 @@
 
 from contextlib import closing, suppress
 from dataclasses import replace
+from functools import partial
+from typing import Any, cast
 
-from makoredis.client.wire import Address, Failed, Wire, shown
+from makoredis.base.record import record
+from makoredis.client.cluster import LIST_SECONDS, REFUSALS, ClusterClient, retried
+from makoredis.client.wire import Address, Failed, Refused, Wire, shown
 from makoredis.server.users.selector import BadRule
 from makoredis.server.users.user import DEFAULT, User, join_selectors, user_from
 from resp.replies import Error
 
 _UNRESTRICTED = [b"on", b"nopass", b"~*", b"&*", b"+@all"]
+
+
+@record
+class Listing:
+    """This is the reply to MAKO STATUS USERS, which has password hashes only for a login that may run ACL LIST."""
+
+    login: bytes
+    has_hashes: bool
+    rules: dict[bytes, list[bytes]]
+
+
+def listing_of(client: ClusterClient) -> Listing:
+    """Only the metadata leader responds. Raises: Refused if no node leads, Failed if the nodes refuse for good."""
+    try:
+        return client.repeatable(_read_listing, finds_members=True)
+    except Refused as error:
+        if error.code not in REFUSALS:
+            raise Refused(f"{client.seed.place}: {error}") from None
+        raise Failed(f"{client.seed.place} does not list its users: {error}") from None
+
+
+def _read_listing(wire: Wire) -> Listing:
+    login, has_hashes, users = cast(list[Any], wire.ask(b"MAKO", b"STATUS", b"USERS"))
+    return Listing(login, bool(has_hashes), {name: rules for name, *rules in users})
 
 
 def is_exposed(source: User | None, target: User | None) -> bool:
@@ -52,7 +80,9 @@ def default_user(address: Address) -> User | None:
             return None
     if codes[1] != b"NOPERM":  # the server has no users
         return user_from(DEFAULT, _UNRESTRICTED)
-    return User(DEFAULT) if codes[0] == b"NOPERM" else None
+    with suppress(Failed), closing(ClusterClient(address)) as client:  # the tools' least rights lack ACL LIST
+        return user_from(DEFAULT, retried(partial(listing_of, client), LIST_SECONDS).rules[DEFAULT])
+    return None
 
 
 def listed_user(line: bytes) -> User:

@@ -8,17 +8,15 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from threading import Event, Lock, Thread
-from typing import Any, cast
 
-from makoredis.base.record import record
-from makoredis.client.cluster import REFUSALS, ClusterClient, retried
+from makoredis.client.cluster import ClusterClient, retried
 from makoredis.client.wire import Address, Failed, Refused, Wire, shown
 from makoredis.commands.table import TABLE
 from makoredis.copying.archive.archive import report
 from makoredis.copying.archive.nodes import REPLY_SECONDS
 from makoredis.copying.loader import settings
 from makoredis.copying.loader.target import Target
-from makoredis.copying.protection import is_exposed, open_copy
+from makoredis.copying.protection import Listing, is_exposed, listing_of, open_copy
 from makoredis.copying.standby.connection import Fenced, Standby
 from makoredis.server.settings.model import USER, Entries, is_open
 from makoredis.server.users.user import DEFAULT, user_from
@@ -29,28 +27,6 @@ REFUSED_SECONDS = 10.0
 NAMES_MAX = 5
 """A list of users in a message names no more."""
 _NEEDED = ("ACL|SETUSER", "ACL|DELUSER", "ACL|LIST", "MAKO|STANDBY")
-
-
-@record
-class _Listing:
-    login: bytes
-    has_hashes: bool
-    rules: dict[bytes, list[bytes]]
-
-
-def _listing(client: ClusterClient) -> _Listing:
-    """Only the metadata leader responds. Raises: Refused if no node leads, Failed if the nodes refuse for good."""
-    try:
-        return client.repeatable(_read, finds_members=True)
-    except Refused as error:
-        if error.code not in REFUSALS:
-            raise Refused(f"{client.seed.place}: {error}") from None
-        raise Failed(f"{client.seed.place} does not list its users: {error}") from None
-
-
-def _read(wire: Wire) -> _Listing:
-    login, has_hashes, users = cast(list[Any], wire.ask(b"MAKO", b"STATUS", b"USERS"))
-    return _Listing(login, bool(has_hashes), {name: rules for name, *rules in users})
 
 
 class Users:
@@ -154,8 +130,8 @@ class Users:
             is_over.set()
         thread.join()
 
-    def _listings(self) -> tuple[_Listing, _Listing]:
-        theirs, ours = map(_listing, self._sides)
+    def _listings(self) -> tuple[Listing, Listing]:
+        theirs, ours = map(listing_of, self._sides)
         if self._follows and not (theirs.has_hashes and ours.has_hashes):
             raise Failed(f"--users needs +acl|list at the {'standby' if theirs.has_hashes else 'source'}")
         return theirs, ours
@@ -169,18 +145,18 @@ class Users:
             if entries:
                 with closing(Target(self._standby.address, REPLY_SECONDS, loads=False)) as target:
                     settings.apply(settings.commands_of(entries, target), target)
-                ours = _listing(self._sides[1])
+                ours = listing_of(self._sides[1])
         self._judge(theirs.rules[DEFAULT], ours.rules[DEFAULT])
         return _described(_differing(theirs, ours), theirs, ours)
 
 
-def _takes_default(theirs: _Listing, ours: _Listing) -> bool:
+def _takes_default(theirs: Listing, ours: Listing) -> bool:
     """Returns whether `--users` copies the default user. The standby keeps its password, and the tool its rights."""
     return not is_open(theirs.rules[DEFAULT]) or (ours.login != DEFAULT and is_open(ours.rules[DEFAULT]))
 
 
-def _differing(theirs: _Listing, ours: _Listing) -> list[bytes]:
-    def compared(listing: _Listing, name: bytes) -> list[bytes] | None:
+def _differing(theirs: Listing, ours: Listing) -> list[bytes]:
+    def compared(listing: Listing, name: bytes) -> list[bytes] | None:
         rules = listing.rules.get(name)
         if rules is None or (theirs.has_hashes and ours.has_hashes):
             return rules
@@ -190,7 +166,7 @@ def _differing(theirs: _Listing, ours: _Listing) -> list[bytes]:
     return sorted(name for name in names if compared(theirs, name) != compared(ours, name))
 
 
-def _described(names: list[bytes], theirs: _Listing, ours: _Listing) -> str:
+def _described(names: list[bytes], theirs: Listing, ours: Listing) -> str:
     parts: list[str] = []
     both = ours.rules.keys() & theirs.rules.keys()
     for text, group in (

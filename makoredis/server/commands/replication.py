@@ -26,6 +26,7 @@ from makoredis.server.state.standby import NOT_PROMOTED, STANDBY
 from makoredis.server.state.takeovers import LOADS, LOADS_MAX, OUTDATED_TOKEN, TAKEOVER, TAKEOVERS, Takeover, copies_of
 from makoredis.server.transfer.full_copy import COPIES_MAX, FullCopies, FullCopy
 from makoredis.server.transfer.standby import FENCED, Role, consumer_of, decode_mark
+from makoredis.server.users.user import DEFAULT
 from makoredis.storage.disk import Durability
 from resp.replies import OK, Map, Reply
 
@@ -256,14 +257,15 @@ def users_to_compare(server: "Server", session: Client) -> Reply:
     """MAKO STATUS USERS returns the caller's name, whether password hashes are shown, and each user's name and rules.
 
     Only the metadata leader replies, because another node may still have a deleted user. The hashes need the right to
-    ACL LIST; without it, `#` stands for a user's passwords.
+    ACL LIST; without it, `#` stands for a user's passwords. A user who may only load data gets the default user alone.
     """
 
     def permits(name: str) -> bool:
         return server.acl.permits(session.user, TABLE[name], name.encode().split(b"|"))
 
     has_hashes = permits("ACL|LIST")
-    if not (has_hashes or permits("MAKO|ARCHIVE") or permits("MAKO|STANDBY")):
+    sees_all = has_hashes or permits("MAKO|ARCHIVE") or permits("MAKO|STANDBY")
+    if not (sees_all or permits("MAKO|RESTORE")):
         raise ClientError("NOPERM MAKO STATUS USERS also needs +acl|list, +mako|archive or +mako|standby")
     is_current = server.node.metadata.is_settled() and server.settings.answered == server.settings.asked
     if server.node.is_replicated and not is_current:
@@ -271,6 +273,7 @@ def users_to_compare(server: "Server", session: Client) -> Reply:
     users: list[Reply] = [
         [name, *(user.rules() if has_hashes else [*user.flags(), *[b"#"] * bool(user.passwords), *user.permissions()])]
         for name, user in sorted(server.acl.users.items())
+        if sees_all or name == DEFAULT
     ]
     return [user_name(session), int(has_hashes), users]
 

@@ -5,6 +5,7 @@ from unittest.mock import MagicMock
 import pytest
 import redis
 
+from makoredis.admin.init.contents import RIGHTS
 from makoredis.client.wire import Failed
 from makoredis.copying.loader.capacity import Capacity
 from makoredis.copying.loader.load import Load
@@ -94,6 +95,23 @@ def test_a_restore_protects_the_target_before_it_writes(tmp_path, pair, monkeypa
     monkeypatch.setattr(Load, "write", watched)
     assert ctl("-p", target.port, "restore", file)["keys"] == 1
     assert len({tuple(each.client(username="default", password="word").acl_list()) for each in pair}) == 1
+
+
+@pytest.mark.parametrize("limits", ["-@admin", "-@all +@read"])
+def test_a_user_with_the_least_rights_learns_the_limits_of_strangers(tmp_path, pair, limits):
+    (source, target), file = pair, tmp_path / "backup"
+    for each in pair:
+        each.client().execute_command("ACL SETUSER admin on >word ~* &* +@all")
+        each.client().execute_command(f"ACL SETUSER import on >word {RIGHTS['import']}")
+        each.client().execute_command(f"ACL SETUSER default {limits}")
+
+    def restored(status):
+        ctl("-p", source.port, "--user", "admin", "-a", "word", "backup", file)
+        return ctl("-p", target.port, "--user", "import", "-a", "word", "restore", "--match", "*", file, status=status)
+
+    assert restored(0)["keys"] == 1
+    source.client(username="admin", password="word").execute_command("ACL SETUSER default >word")
+    assert OPEN in restored(1)["error"]
 
 
 def test_an_interrupted_restore_leaves_the_backups_password(tmp_path, pair, monkeypatch):
