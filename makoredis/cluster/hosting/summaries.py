@@ -9,7 +9,7 @@ from itertools import islice
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.net.messages import ShardSummary, Summaries
-from makoredis.cluster.topology.members import wanted_group
+from makoredis.cluster.topology.members import awaited_voters, wanted_group
 from makoredis.cluster.transactions.shards import Shards
 from makoredis.consensus.types import Configuration
 from makoredis.data.keyspace import Database
@@ -39,9 +39,22 @@ class ShardSummaries:
             return self._heard.get(shard)
         space = self._shards.snapshot.local[shard].space
         counts = {number: _counts(database) for number, database in space.used_by_number()}
-        voters = len(replica.core.state.configuration.voters)
+        members = replica.core.state.configuration
         hashes = {number: each.tally.volatile_hash_count() for number, each in space.used_by_number()}
-        return ShardSummary(shard, replica.term, replica.applied_index, voters, counts, *self._expired(shard), hashes)
+        expired, awaits = self._expired(shard), awaited_voters(members) > 0
+        return ShardSummary(
+            shard, replica.term, replica.applied_index, len(members.voters), counts, *expired, hashes, awaits
+        )
+
+    def awaits_voters(self) -> bool | None:
+        """Returns whether some shard of a new cluster takes no write yet; None while nothing is known of any shard."""
+        known: list[bool] = []
+        for shard in self._shards.slots.shards:
+            if (replica := self._own(ShardId(shard))) is not None:
+                known.append(awaited_voters(replica.core.state.configuration) > 0)
+            elif shard in self._heard:
+                known.append(self._heard[shard].awaits_voters)
+        return any(known) if known else None
 
     def _expired(self, shard: ShardId) -> tuple[int, int]:
         space, (keys, fields) = self._shards.snapshot.local[shard].space, self._expired_before.get(shard, (0, 0))

@@ -416,6 +416,8 @@ class ShardSummary(Wire):
     expired_field_count: int = 0
     volatile_hashes: dict[int, int] = field(default_factory=dict)
     """By database, the hashes with deadlines of fields."""
+    awaits_voters: bool = False
+    """See `ShardNotes.awaited_voters`."""
 
 
 class Summaries(Wire, tag=64):

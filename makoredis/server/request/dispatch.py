@@ -32,7 +32,7 @@ from makoredis.server.sessions.connection import OPEN, is_local
 from makoredis.server.sessions.modes import Port, Tool
 from makoredis.server.sessions.session import Session
 from makoredis.server.settings.admission import Admission
-from makoredis.server.state.conditions import OUT_OF_MEMORY, Conditions
+from makoredis.server.state.conditions import NEW_CLUSTER, OUT_OF_MEMORY, Conditions
 from makoredis.server.state.outage import OVERDUE, ends_by_close
 from makoredis.server.state.topology import moved_to_master, shows_cluster
 from makoredis.server.stats.counters import Stats
@@ -153,7 +153,7 @@ class Dispatcher:
                 if session.multi is None and ends_by_close(route.row, argv):
                     self.router.clients.close(session, "no leader answered in time")
                     return
-                refusal = OVERDUE
+                refusal = NEW_CLUSTER if self.recovery.lacks_replicas(session, route) else OVERDUE
         except ClientError as error:
             if argv[0].lower() in _OF_HTTP:
                 self._hang_up(session)
@@ -254,7 +254,8 @@ class Dispatcher:
         if route.is_write or "denyoom" in route.row.flags:
             refused: ClientError | None = self.conditions.write_refusal(route, argv)
             is_waived = session.tool is Tool.OVERCOMMIT and refused is self.conditions.out_of_memory_error
-            if refused is not None and not is_waived:
+            waits = refused is NEW_CLUSTER and self.recovery.lacks_replicas(session, route)
+            if refused is not None and not is_waived and not waits:
                 return refused
         is_queued = session.multi is not None and route.name not in _NOT_QUEUED
         if is_queued and session.tool is not Tool.OVERCOMMIT and self.conditions.lacks_memory(route.row, argv):

@@ -28,7 +28,7 @@ class Wait(IntEnum):
     BARRIER = auto()
     """A subscription begins behind a read barrier (`feed`)."""
     DEFINITIONS = auto()
-    """A restarted node does not have the functions and indexes yet (`recovery`)."""
+    """A restarted node does not have the functions and indexes yet, or a new cluster its replicas (`recovery`)."""
     SETTINGS = auto()
     """The metadata leader has to confirm the users and parameters (`settings.admission`)."""
     LONG_VALUE = auto()

@@ -10,7 +10,7 @@ from makoredis.base.errors import ClientError
 from makoredis.base.ids import ShardId
 from makoredis.cluster.group.full_disk import refusal_for
 from makoredis.cluster.node import Node
-from makoredis.cluster.topology.members import placement_of
+from makoredis.cluster.topology.members import awaited_voters, placement_of
 from makoredis.commands.table import CommandRow
 from makoredis.data import events
 from makoredis.data.keyspace import Keyspace
@@ -211,7 +211,12 @@ class Conditions:
 
     def _led_shards(self) -> list[tuple[Keyspace, bool]]:
         """Their keyspaces, and whether they await their first replicas or lack those of `min-replicas-to-write`."""
-        shards, awaiting = self.node.shards, self.node.membership.awaiting
+        shards = self.node.shards
+        awaiting = [  # without the lag of `membership`, because other nodes stop holding writes when they see the entry
+            shard
+            for shard, replica in shards.replicas.items()
+            if shard in self.node.membership.awaiting and awaited_voters(replica.core.state.configuration) > 0
+        ]
         return [
             (shards.snapshot.local[shard].space, shard in awaiting or live_peers(replica) < self.config.replicas_min)
             for shard, replica in shards.replicas.items()

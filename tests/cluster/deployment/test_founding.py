@@ -1,6 +1,7 @@
 """Nodes that found a cluster through the same `--join` addresses, as pods do, and where they listen for each other."""
 
 import socket
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
@@ -30,10 +31,12 @@ def found_without_the_third(nodes):
 
 def assert_refuses_writes(node):
     client = node.client()
+    assert client.get("k") is None and client.config_set("request-timeout-ms", 300)
     writes = (lambda: client.set("k", 1), lambda: client.eval("redis.call('SET', 'k', 1)", 0))
     for write in (*writes, client.pipeline().set("k", 1).execute):
         with pytest.raises(redis.ResponseError, match="new cluster takes no write"):
             write()
+    assert client.config_set("request-timeout-ms", 60_000)
     assert client.get("k") is None
     assert _get(node.http_port, "/ready")[0] == 503
 
@@ -52,11 +55,13 @@ def test_a_cluster_of_three_takes_no_write_before_it_has_had_three_replicas(tmp_
         start(first, nodes).ready()
         for node in (first, second):
             assert_refuses_writes(node)
-        start(third, nodes)
+        with ThreadPoolExecutor() as pool:
+            early = [pool.submit(node.client().incr, "k") for node in (first, second)]
+            start(third, nodes).ready()
+            assert sorted([third.client().incr("k"), *(each.result() for each in early)]) == [1, 2, 3]
         wait_until_ready(nodes)
-        assert second.client().set("k", 1)
         third.kill()
-        assert first.client().incr("k") == 2
+        assert first.client().incr("k") == 4
 
 
 @pytest.mark.release
