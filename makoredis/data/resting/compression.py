@@ -71,7 +71,10 @@ def is_compressible(body: bytes) -> bool:
 
 def new_dictionary(fragments: list[bytes], samples: list[bytes]) -> bytes:
     """Returns a dictionary of these fragments, with entropy tables for the samples; nothing if zstd finds none."""
-    zstd: Any = import_module("compression.zstd")  # `zstandard` cannot add tables to a given content
+    try:
+        zstd: Any = import_module("compression.zstd")  # `zstandard` cannot add tables to a given content
+    except ImportError:  # Python was built without libzstd, which is optional
+        return b""
     listed = b"".join([bytes([len(fragment)]) + fragment for fragment in fragments])
     content = zstd.ZstdDict(_PADDING + listed, is_raw=True)
     try:

@@ -1,5 +1,6 @@
 """A dictionary has only what live values share, follows the data, and is replaced while keys change."""
 
+import sys
 from hashlib import sha256
 from random import Random
 
@@ -89,6 +90,13 @@ def test_an_audit_covers_the_dictionary_that_is_being_trained():
     for number in range(20):
         database.put(b"%d" % number, b"erased")
     assert b"one.customer" not in audited(database)
+
+
+def test_a_python_without_zstd_packs_keys_without_a_dictionary(many_samples, monkeypatch):
+    monkeypatch.setitem(sys.modules, "compression.zstd", None)
+    _, database = filled(200, lambda number: ("SET", number, session(number)))
+    assert database.resting.table.count == 200 and not audited(database)
+    assert database.peek(b"7") == session(7)
 
 
 def test_earlier_values_of_another_shape_do_not_fix_the_dictionary(many_samples):
