@@ -24,6 +24,9 @@ REPLY_LIMITS: Final = 11
 SCRIPT_REPORTS: Final = 11
 """A node that a script keeps busy tells its peers which one."""
 
+PREPARED_SOURCES: Final = 11
+"""Before a backup, the other nodes that it reads from also drop what they have kept of deleted values."""
+
 LEVEL_MAX: Final = 11
 """CONTRIBUTING.md says how to add a level."""
 

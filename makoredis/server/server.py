@@ -263,7 +263,7 @@ class Server(Stages):
         )
         self.census = Census(node, clients, self.waiting, self.eviction, self.scripting.engine)
         self.prefetch = Prefetch(node, conditions, self.router, self.reactor)
-        self.backups = Backups(conditions, self.stats, clients, self.settings.local)
+        self.backups = Backups(conditions, self.stats, clients, self.settings.local, self.saves)
         self.reclaimer = Reclaimer(node, clock, self.eviction, self.rates)
         self.archives = Archives(node, self.acl, self.reclaimer.request)
         # Replies may wait for the snapshot, and a batch of slots waits for its round trips anyway.

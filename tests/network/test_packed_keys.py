@@ -15,6 +15,7 @@ from tests.cluster.damage.test_flipped_bit import compact, saved
 from tests.cluster.processes import Cluster, wait_for
 from tests.network.test_eviction import counted
 from tests.unit.data.test_resting import session
+from tools.ports import free_series
 
 FEW = {"unpacked-keys": 500}
 LIMIT = 2_000_000
@@ -159,16 +160,26 @@ def test_a_flush_takes_the_dictionary_off_the_disk(new_server):
     assert stored_dictionaries(server.data) == 0
 
 
-def test_a_backup_has_nothing_of_a_deleted_customer(new_server, tmp_path):
+@pytest.mark.parametrize(
+    ("durability", "workers"), [("sync", 1), ("memory", 1), ("sync", 2)], ids=["alone", "in memory", "two workers"]
+)
+def test_a_backup_has_nothing_of_a_deleted_customer(new_server, tmp_path, durability, workers):
     """One customer has a tenth of the values, and another has a single one."""
-    server, often, once = new_server(parameters=FEW).start(), b"frequent.buyer@private.example", b"only@once.example"
-    client = server.client()
-    client.mset({name(each): session(each) + often * (each % 10 == 0) for each in range(3000)} | {"once": once})
-    wait_for(lambda: packed(client) == 3001, "all keys rest")
-    for is_kept in (True, False):
-        ctl("-p", server.port, "backup", file := tmp_path / f"backup-{is_kept}")
-        assert [each in file.read_bytes() for each in (often, once, DICTIONARY_MAGIC)] == [is_kept, is_kept, True]
-        client.delete("once", *names(range(0, 3000, 10)))
+    server = new_server(
+        parameters=FEW, durability=durability, port=free_series(), arguments=["--workers", f"{workers}"]
+    )
+    often, once = b"frequent.buyer@private.example", b"only@once.example"
+    client = server.start().client()
+    values = {name(each): session(each) + often * (each % 10 == 0) for each in range(3000)} | {"once": once}
+
+    def found():
+        (file := tmp_path / "backup").unlink(missing_ok=True)
+        ctl("-p", server.port, "backup", file)
+        return [each in file.read_bytes() for each in (often, once, DICTIONARY_MAGIC)]
+
+    wait_for(lambda: client.mset(values) and all(found()), "the blocks have a dictionary")
+    client.delete("once", *names(range(0, 3000, 10)))
+    assert found() == [False, False, True]
     assert len(read_all(client, 3000)) == 2700
 
 

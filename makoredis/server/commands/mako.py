@@ -587,7 +587,7 @@ def mako_backup(server: "Server", session: Session, action: bytes) -> Reply:
         server.backups.end(session)
         return OK
     if word == b"PREPARE":
-        return int(server.backups.prepare(session, server.saves.request_for_copy))
+        return int(server.backups.prepare(session))
     if word not in (b"BEGIN", b"READ"):
         raise ClientError("ERR syntax error: MAKO BACKUP PREPARE | BEGIN | READ | END")
     if session.in_exec:

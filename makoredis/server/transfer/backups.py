@@ -1,6 +1,6 @@
 """Puts a backup together from a replica of each shard: this node's own, or else the leader's.
 
-A client first has this node shorten its logs (`prepare`), since a log is slower to restore than a checkpoint.
+A client first has the sources shorten their logs (`Prepare`), since a log is slower to restore than a checkpoint.
 Those checkpoints also drop what blocks and dictionaries have kept of deleted values. Then:
 
 1. `Freeze`: each source pins the checkpoints of its shards, and says how new their rows are.
@@ -11,6 +11,7 @@ A source that fails ends the backup with an error, so a file is complete or lack
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import count
 from zlib import crc32
@@ -19,6 +20,7 @@ from makoredis.base import console
 from makoredis.base.errors import ClientError, StorageError
 from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.levels import PREPARED_SOURCES
 from makoredis.base.record import Wire, wire_decoder, wire_encode
 from makoredis.cluster.checkpoints.backup import FORMAT_VERSION, BackupHead, Covered, Frozen, Piece, beginning
 from makoredis.cluster.checkpoints.checkpointer import ShardCheckpointer
@@ -36,6 +38,7 @@ from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.takeovers import TAKEOVERS, Takeover
 from makoredis.server.stats.counters import Stats
 from makoredis.server.transfer.memory_copy import MemoryCopy
+from makoredis.server.transfer.saves import Saves
 from makoredis.storage.disk import Durability
 from makoredis.version import VERSION
 from resp.encode import encode
@@ -66,12 +69,22 @@ class Close(Wire, tag=4):
     """It has no response."""
 
 
+class Prepare(Wire, tag=5):
+    """Is repeated until its response is `Prepared`. Only from feature level 11 on is it sent to other nodes."""
+
+    shards: list[int]
+
+
 class Failed(Wire, tag=9):
     text: str
 
 
-Request = Freeze | Cover | Read | Close
-Response = Frozen | Covered | Piece | Failed
+class Prepared(Wire, tag=10):
+    """The source has nothing left to wait for."""
+
+
+Request = Freeze | Cover | Read | Close | Prepare
+Response = Frozen | Covered | Piece | Failed | Prepared
 _decode_request: Callable[[bytes], Request] = wire_decoder(Request)
 _decode_response: Callable[[bytes], Response] = wire_decoder(Response)
 
@@ -99,10 +112,21 @@ class _Backup:
     """These were under way at the beginning. They may end between the backup's moment and its head."""
 
 
+@dataclass(slots=True)
+class _Preparation:
+    """The steps before a backup that a client of this node is about to begin."""
+
+    number: int
+    is_done: dict[NodeId, bool] = field(default_factory=dict)
+    """By source that was asked."""
+
+
 class Backups:
     """Those of this node's clients, and its part in those of other nodes."""
 
-    def __init__(self, conditions: Conditions, stats: Stats, clients: ClientTable, settings: LocalSettings) -> None:
+    def __init__(
+        self, conditions: Conditions, stats: Stats, clients: ClientTable, settings: LocalSettings, saves: Saves
+    ) -> None:
         self._node = node = conditions.node
         self._config = conditions.config
         self._clock = conditions.clock
@@ -110,42 +134,39 @@ class Backups:
         self._stats = stats
         self._clients = clients
         self._settings = settings
+        self._saves = saves
         self._numbers = count(node.incarnation)
         self._backups: dict[int, _Backup] = {}
-        """By session."""
-        self._preparing: dict[int, dict[ShardCheckpointer, int]] = {}
-        """By session, the count of checkpoints that each group has to reach; empty while dictionaries are audited."""
+        self._preparations: dict[int, _Preparation] = {}
+        """Both by session."""
         self._held: dict[tuple[NodeId, int], FrozenShards | MemoryCopy] = {}
         """By the client's node and its number for the backup."""
         self._covering: dict[tuple[NodeId, int], int] = {}
         """Those whose logs are awaited, each with the timestamp."""
+        self._preparing: dict[tuple[NodeId, int], dict[ShardCheckpointer, int]] = {}
+        """The count of checkpoints that each group has to reach for a `Prepare`; empty during the audit."""
 
     def is_waiting(self) -> bool:
         return bool(self._backups or self._held)
 
     # -- the client's commands; their replies follow
 
-    def prepare(self, session: Session, request: Callable[[], None]) -> bool:
-        """Requests checkpoints without deleted values, and returns whether they are written. A full disk gets none."""
+    def prepare(self, session: Session) -> bool:
+        """Has every source write checkpoints without deleted values, and returns whether all have done so."""
         node = self._node
         if any(map(self._is_only_in_memory, node.shards.slots.shards)):
             raise ClientError(FILES_DELETED_TEXT)
-        if node.durability is Durability.MEMORY or node.full_disk.refusal is not None or node.keepers.lacks_room():
-            return True
-        packed = [db.resting for space in node.spaces() for db in space.packing() if db.resting is not None]
-        if session.id not in self._preparing:
-            self._preparing[session.id] = {}
-            for resting in packed:
-                resting.request_audit()
-        wanted, checkpointers = self._preparing[session.id], node.keepers.checkpointers()
-        if not wanted:
-            if any(resting.is_auditing() for resting in packed):
-                return False
-            request()
-            for each in checkpointers:
-                each.request_purge()
-                wanted[each] = each.count + 1 + each.is_running
-        return all(each.count >= wanted.get(each, 0) for each in checkpointers if each.is_running or each.is_requested)
+        if session.id not in self._preparations:
+            self._preparations[session.id] = _Preparation(next(self._numbers))
+        preparation, wanted = self._preparations[session.id], {node.settings.id: list[int](node.keepers.of)}
+        for shard in node.shards.slots.set.replicated() if node.levels.active >= PREPARED_SOURCES else ():
+            with suppress(ClientError):  # `begin` reports a shard without a leader
+                if not node.shards.holds(shard):
+                    wanted.setdefault(self._source_of(shard), []).append(shard)
+        for source, numbers in wanted.items():
+            if not preparation.is_done.setdefault(source, False):
+                node.shards.tell(source, BackupRequest(preparation.number, wire_encode(Prepare(numbers))))
+        return all(preparation.is_done[source] for source in wanted)
 
     def _is_only_in_memory(self, shard: int) -> bool:
         """Returns whether a shard has one replica, and files of that node were deleted."""
@@ -213,7 +234,9 @@ class Backups:
 
     def close(self, session: Session) -> None:
         """Ends the session's backup, if it has one."""
-        self._preparing.pop(session.id, None)
+        if (preparation := self._preparations.pop(session.id, None)) is not None:
+            for source in preparation.is_done:
+                self._node.shards.tell(source, BackupRequest(preparation.number, wire_encode(Close())))
         backup = self._backups.pop(session.id, None)
         if backup is not None:
             for source in backup.sources:
@@ -233,6 +256,9 @@ class Backups:
 
     def take(self, sender: NodeId, message: BackupResponse) -> None:
         """A source has responded."""
+        for preparation in self._preparations.values():
+            if preparation.number == message.backup:
+                preparation.is_done[sender] = True
         backup = next((each for each in self._backups.values() if each.number == message.backup), None)
         if backup is None:
             return
@@ -245,7 +271,7 @@ class Backups:
             backup.frozen.append(response)
             if len(backup.frozen) == len(backup.sources):
                 self._choose_ts(backup)
-        else:
+        elif isinstance(response, Covered):
             backup.covered.append(response)
             if len(backup.covered) == len(backup.sources):
                 self._open(backup)
@@ -334,7 +360,7 @@ class Backups:
         while not self._respond(name, Read()):
             yield None
 
-    def _respond(self, name: tuple[NodeId, int], request: Freeze | Cover | Read) -> bool:
+    def _respond(self, name: tuple[NodeId, int], request: Freeze | Cover | Read | Prepare) -> bool:
         """Returns False if the response is not ready yet."""
         response: Response | None
         try:
@@ -348,9 +374,11 @@ class Backups:
             self._node.shards.tell(name[0], BackupResponse(name[1], wire_encode(response)))
         return response is not None
 
-    def _perform(self, name: tuple[NodeId, int], request: Freeze | Cover | Read) -> Response | None:
+    def _perform(self, name: tuple[NodeId, int], request: Freeze | Cover | Read | Prepare) -> Response | None:
         """None: not yet. Raises: ClientError, StorageError."""
         node = self._node
+        if isinstance(request, Prepare):
+            return Prepared() if self._purge(name, request.shards) else None
         if isinstance(request, Freeze):
             is_lost = all(node.shards.holds(shard) and self._is_only_in_memory(shard) for shard in request.shards)
             if node.durability is Durability.MEMORY or is_lost:
@@ -367,14 +395,41 @@ class Backups:
         self._covering[name] = request.ts
         return self._held[name].cover(request.ts)
 
+    def _purge(self, name: tuple[NodeId, int], shards: list[int]) -> bool:
+        """Audits the dictionaries, and then requests checkpoints without deleted values. Returns whether that is done.
+
+        A full disk gets no checkpoint, and a backup from memory needs none.
+        """
+        node, is_volatile = self._node, self._node.durability is Durability.MEMORY
+        if not is_volatile and (node.full_disk.refusal is not None or node.keepers.lacks_room()):
+            return True
+        packed = [db.resting for space in node.spaces() for db in space.packing() if db.resting is not None]
+        if name not in self._preparing:
+            self._preparing[name] = {}
+            for resting in packed:
+                resting.request_audit()
+        wanted = self._preparing[name]
+        checkpointers = [each for each in node.keepers.checkpointers() if each.replica.shard in shards]
+        if not wanted:
+            if any(resting.is_auditing() for resting in packed):
+                return False
+            if is_volatile:
+                return True
+            self._saves.request_for_copy()
+            for each in checkpointers:
+                each.request_purge()
+                wanted[each] = each.count + 1 + each.is_running
+        return all(each.count >= wanted.get(each, 0) for each in checkpointers if each.is_running or each.is_requested)
+
     def _release(self, name: tuple[NodeId, int]) -> None:
+        self._preparing.pop(name, None)
         self._covering.pop(name, None)
         if name in self._held:
             self._held.pop(name).close()
 
     def peer_connected(self, peer: NodeId) -> None:
         """Messages from or to that node may have been lost."""
-        for name in [name for name in self._held if name[0] == peer]:
+        for name in [name for name in (*self._held, *self._preparing) if name[0] == peer]:
             self._release(name)
         for backup in list(self._backups.values()):
             if backup.deadline is not None and peer in backup.sources[: 1 if backup.is_begun else None]:
