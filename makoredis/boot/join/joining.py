@@ -54,6 +54,7 @@ from makoredis.cluster.topology.joining import Offer, Request, Roster, proof
 from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
 from makoredis.server.net.peer_guard import exposure
+from makoredis.server.users.node_login import finder_password
 from makoredis.storage.directory import DataDirectory, read_identity, worker_directories
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import FORMAT_VERSION
@@ -213,7 +214,7 @@ class Joiner:
         if error.code == "DENIED":
             raise Fatal(f"--join: {place} is in protected mode; set a password there, and the same here")
         if error.code in ("NOAUTH", "WRONGPASS"):
-            remedy = "pass --requirepass, or set MAKOREDIS_PASSWORD; the cluster's masterauth will do too"
+            remedy = "pass --requirepass, or set MAKOREDIS_PASSWORD; in a cluster, its masterauth will do too"
             raise Fatal(f"--join: {place} needs its password; {remedy}")
         if error.code in REFUSALS:
             raise Fatal(f"--join: {place} refuses: {text.removeprefix('ERR ')}")
@@ -287,6 +288,7 @@ class Joiner:
             raise ConfigError(NEEDS_FACTOR)
         if "databases" in self._file.parameters and self._config.databases != offer.databases:
             raise ConfigError(f"--join: the cluster has {offer.databases} databases, this node {table['databases']}")
+        password = login_at(self._config, self._seeds[0]).password
         return Member(
             node=roster.next_node,
             host=host,
@@ -299,6 +301,7 @@ class Joiner:
             preferred_leader=offer.preferred_leader,
             secret=offer.secret,
             seeds=self._seeds,
+            finder_password=finder_password(password) if password and offer.secret else "",
             **{name: getattr(node, name) for name in LABELS},
         )
 

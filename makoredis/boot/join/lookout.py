@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
+from pathlib import Path
 from threading import Thread
 
 import msgspec
@@ -20,14 +21,14 @@ from makoredis.base.addresses import Address
 from makoredis.base.config import PEER_PORT_OFFSET
 from makoredis.base.ids import NodeId
 from makoredis.base.scalars import secret_variable
+from makoredis.boot.setup.member import read_member
 from makoredis.client.wire import Address as Login
 from makoredis.client.wire import Refused, Wire
 from makoredis.cluster.node import Node
 from makoredis.cluster.topology.joining import Found, Search
 from makoredis.cluster.topology.members import Notes, notes_of
 from makoredis.server.config.config import Config
-from makoredis.server.users.node_login import NODE_USER, node_password
-from resp.replies import Error
+from makoredis.server.users.node_login import NODE_USER, finder_password, node_password
 
 ROUND_SECONDS = 0.5
 ASK_SECONDS = 2.0
@@ -45,18 +46,18 @@ def login_at(config: Config, address: Address) -> Login:
 def connect_as_node(login: Login, secret: str, seconds: float) -> Wire:
     """Logs in by the secret, because the password in this node's files may be outdated. Raises: Refused.
 
-    Without a secret, and at a node of 0.10.0, it uses the login's password.
+    Without a secret, at a standalone node and at a node of 0.10.0, it uses the login's password.
     """
     try:
-        return Wire(_by_secret(login, secret) if secret else login, seconds)
+        return Wire(_as_node(login, node_password(secret)) if secret else login, seconds)
     except Refused as error:
         if not secret or error.code != "WRONGPASS":
             raise
         return Wire(login, seconds)
 
 
-def _by_secret(login: Login, secret: str) -> Login:
-    return replace(login, user=NODE_USER.decode(), password=node_password(secret))
+def _as_node(login: Login, password: str) -> Login:
+    return replace(login, user=NODE_USER.decode(), password=password)
 
 
 class Lookout:
@@ -69,6 +70,8 @@ class Lookout:
         self._thread: Thread | None = None
         self._found: deque[Found] = deque()
         self._due = 0.0
+        member = read_member(Path(config.directory))
+        self._at_join = "" if member is None else member.finder_password
 
     def poll(self) -> bool:
         """To be called at each tick. It is never finished."""
@@ -114,23 +117,26 @@ class Lookout:
         return login_at(self._config, seeds[0]) if seeds else None
 
     def _ask_all(self, searches: list[tuple[Login, Search]]) -> None:
+        secret = self._config.table["masterauth"] or self._config.at_start["requirepass"]
+        passwords = [*filter(None, dict.fromkeys((secret and finder_password(secret), self._at_join)))]
         for login, search in searches:
+            logins = [login] * login.logs_in + [_as_node(login, password) for password in passwords]
             with suppress(Refused, ValueError, TypeError):
-                reply = _ask(login, self._config.table["masterauth"], search)
+                reply = _ask(replace(login, user="default", password=""), logins, search)
                 self._found.append(msgspec.json.decode(reply, type=Found))
 
 
-def _ask(login: Login, secret: str, search: Search) -> bytes:
-    """A node that has lost its disk may have lost its password too, so it is asked without one first."""
-    words = (b"MAKO", b"JOIN", b"FIND", msgspec.json.encode(search))
-    with closing(Wire(replace(login, user="default", password=""), ASK_SECONDS)) as wire:
+def _ask(anonymous: Login, logins: list[Login], search: Search) -> bytes:
+    """A node that has lost its disk may have lost its password too, so it is asked without one first.
+
+    Each login has its own connection, because a restarted node does not answer a wrong one while it has no leader.
+    """
+    for login in (anonymous, *logins):
         try:
-            reply = wire.ask(*words)
+            with closing(Wire(login, ASK_SECONDS)) as wire:
+                reply = wire.ask(b"MAKO", b"JOIN", b"FIND", msgspec.json.encode(search))
+            return reply if isinstance(reply, bytes) else b""
         except Refused as error:
-            if error.code not in ("NOAUTH", "NOPERM"):
+            if login is anonymous and error.code not in ("NOAUTH", "NOPERM"):
                 raise
-            for each in (_by_secret(login, secret), login):
-                if not isinstance(wire.ask_all([(b"AUTH", each.user.encode(), each.password.encode())])[0], Error):
-                    break
-            reply = wire.ask(*words)
-    return reply if isinstance(reply, bytes) else b""
+    return b""

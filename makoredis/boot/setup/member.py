@@ -69,6 +69,8 @@ class Member(msgspec.Struct):
     """The addresses of `--join` when it joined."""
     first_voters: int = 0
     """A founder has founded the cluster for this many nodes that were waiting to join, itself included."""
+    finder_password: str = ""
+    """Without a `masterauth`, this is derived from the password of the join, which an emptied member may still have."""
 
 
 def read_member(directory: Path) -> Member | None:

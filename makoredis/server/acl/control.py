@@ -26,7 +26,7 @@ from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.modes import Login
 from makoredis.server.sessions.session import Session
 from makoredis.server.stats.redaction import HIDDEN
-from makoredis.server.users.node_login import NODE_USER, node_user, shows_secret
+from makoredis.server.users.node_login import NODE_USER, finder_user, node_user, shows_finder, shows_secret
 from makoredis.server.users.selector import BadRule, has_spaces
 from makoredis.server.users.user import DEFAULT, Denied, User, hash_of, join_selectors, password_rules, user_from
 
@@ -64,6 +64,7 @@ class AccessControl:
         self.default = default_user()
         self.users: dict[bytes, User] = {DEFAULT: self.default}
         self._node_user = node_user()
+        self.finder = finder_user()
         self.early_logins: dict[int, bytes] | None = None
         """By session, the hash of its password, while the users here may be outdated after a start."""
         self._early_certificates: dict[int, bytes] = {}
@@ -232,13 +233,18 @@ class AccessControl:
         self.log.add(session, reason.name.lower(), context, shown, user.name)
         self.audit.denied(session, row, reason.name.lower(), context)
 
-    def user_of(self, session: Client, name: bytes, password: bytes) -> User | None:
+    def user_of(self, name: bytes, password: bytes) -> User | None:
         """Returns the user that accepts a login, if any."""
-        if (user := self.users.get(name)) is not None:
-            return user if user.accepts(password) else None
-        secret = self.config.table["masterauth"]
-        is_node = name == NODE_USER and (shows_secret(password, secret) or self._is_owner(session))
-        return self._node_user if is_node else None
+        user = self.users.get(name)
+        if name == NODE_USER and (user is None or hash_of(password) not in user.passwords):
+            secret = self.config.table["masterauth"]
+            # On a standalone node, the secret opens no peer port. It may be a former password from a redis.conf.
+            if self.node.is_replicated and shows_secret(password, secret):
+                return self._node_user
+            own = self.config.table["requirepass"] if self.default.accepts(self.config.requirepass) else ""
+            if shows_finder(password, (secret, own)):
+                return self.finder
+        return user if user is not None and user.accepts(password) else None
 
     def _is_owner(self, session: Client) -> bool:
         """Returns whether a client runs as this node's system user, which stands in for a missing `masterauth`."""
@@ -255,7 +261,7 @@ class AccessControl:
 
     def log_in(self, session: Client, name: bytes, password: bytes) -> None:
         """Makes a session that user's. Raises: ClientError WRONGPASS, which is noted in the log."""
-        user = self.user_of(session, name, password)
+        user = self.user_of(name, password)
         if user is None:
             if isinstance(session, Session):  # else it is foreseen, not tried
                 context = "toplevel" if session.multi is None else "multi"

@@ -55,6 +55,8 @@ def mako_join(server: "Server", session: Client, step: bytes, *words: bytes) -> 
         node.identity.searched(_read(words[0], Search))
         server.conditions.refresh()
         return msgspec.json.encode(Found(node.identity.cluster_id, node.settings.id, node.settings.peer_address))
+    if session.user is server.acl.finder:
+        raise ClientError("NOPERM this login may only look for a member")
     if not isinstance(session, Session):  # on the metadata leader
         return msgspec.json.encode(_add(server.node, _decoded(words[0])) if words else _committed_roster(server.node))
     if words:

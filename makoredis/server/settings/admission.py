@@ -33,8 +33,8 @@ _FOR_ANYONE = frozenset((
     *("MEMORY|STATS", "MEMORY|DOCTOR", "MEMORY|HELP", "ACL|WHOAMI", "LASTSAVE", "MODULE|LIST"),
 ))  # fmt: skip
 """No command on keys has run before the confirmation, so the slow log shows no data."""
-_WITH_PASSWORD = ("CONFIG|", "CLIENT|KILL", "ACL|", "LATENCY|", "SLOWLOG|", "SHUTDOWN", "SAVE", "BGSAVE")
-"""Prefixes of the commands on the node itself. The last known password is enough for them."""
+_WITH_PASSWORD = ("CONFIG|RESETSTAT", "CLIENT|KILL", "ACL|LOG", "LATENCY|", "SLOWLOG|", "SHUTDOWN", "SAVE", "BGSAVE")
+"""The last known password is enough for commands with these prefixes. It may be revoked, so none shows a secret."""
 _TUNED = frozenset((b"request-timeout-ms", b"loglevel"))
 """A client on this machine may set these without a password, and stop the node."""
 _CHANGES = ("ACL|SETUSER", "ACL|DELUSER", "ACL|LOAD", "MAKO|STANDBY", "CLIENT|PAUSE", "CLIENT|UNPAUSE")
@@ -86,7 +86,7 @@ class Admission:
     def _shows_own_copy(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         """Returns whether this node would answer a command from users or definitions that may be outdated."""
         if not route.is_data:
-            return self._is_refused_login(session, argv)
+            return self._is_refused_login(argv)
         if route.name in QUESTIONS or route.name in _DROPS_INDEX:
             catalog = self._node.definitions().catalog
             is_read_here = index_entry(argv[1]) not in catalog and find_alias(catalog, argv[1]) is None
@@ -109,7 +109,7 @@ class Admission:
 
     def _is_exempt(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         if route.name in ("AUTH", "HELLO"):
-            return not self._is_refused_login(session, argv)
+            return not self._is_refused_login(argv)
         if route.name in _FOR_ANYONE or route.name.startswith(("COMMAND|", "SENTINEL|")):
             return route.name != "SENTINEL|FAILOVER"
         if route.name == "CONFIG|GET" and all(name.lower().decode("latin-1") not in SECRET_PARAMETERS for name in argv):
@@ -120,9 +120,9 @@ class Admission:
             is_heard = state.is_leader_live or state.is_quiesced  # a learner never campaigns, so it keeps its `leader`
             return leader is None or not is_heard or not self._node.is_connected(leader)
         is_tuning = route.name == "CONFIG|SET" and _TUNED.issuperset(name.lower() for name in argv[2::2])
-        if (is_tuning or route.name == "SHUTDOWN") and is_local(session.connection.sock):
+        if (is_tuning or route.name.startswith(_WITH_PASSWORD)) and self._has_last_password(session):
             return True
-        return route.name.startswith(_WITH_PASSWORD) and self._has_last_password(session)
+        return (is_tuning or route.name == "SHUTDOWN") and is_local(session.connection.sock)
 
     def _has_last_password(self, session: Session) -> bool:
         """An empty node knows only the passwords of its files, which the cluster may have revoked long ago."""
@@ -130,9 +130,9 @@ class Admission:
 
     def shows_secrets(self, session: Session) -> bool:
         """Whether CONFIG GET may. The cluster may have a password that this node has yet to learn."""
-        return self.is_confirmed or session.is_internal or self._has_last_password(session)
+        return self.is_confirmed or session.is_internal
 
-    def _is_refused_login(self, session: Session, argv: list[bytes]) -> bool:
+    def _is_refused_login(self, argv: list[bytes]) -> bool:
         """The cluster may know these credentials."""
         if argv[0].upper() == b"AUTH":
             if len(argv) == 2 and not self._acl.has_passwords():
@@ -141,7 +141,7 @@ class Admission:
         else:
             words = [word.upper() for word in argv]
             credentials = argv[words.index(b"AUTH") + 1 :][:2] if b"AUTH" in words else []
-        return len(credentials) == 2 and self._acl.user_of(session, *credentials) is None
+        return len(credentials) == 2 and self._acl.user_of(credentials[0], credentials[1]) is None
 
     def park(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Keeps a command, and with it all of the session's that follow."""

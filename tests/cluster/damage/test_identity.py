@@ -71,6 +71,19 @@ def test_a_standalone_node_that_has_lost_its_disk_learns_of_its_cluster(tmp_path
         wait_for(lambda: second.voters() == second.members() == [2, 3, 4], "it has replaced its former self")
 
 
+def test_an_emptied_first_node_with_a_former_password_learns_of_its_cluster(tmp_path):
+    with Commands(tmp_path) as commands:
+        first = commands.new().start("--requirepass", "old").ready()
+        second = commands.new().start("--join", first.address, "--requirepass", "old").ready()
+        first.password = "old"
+        wait_for(lambda: first.members() == [1, 2] and second.client(password="old").set("k", "v"), "it has joined")
+        assert first.client().config_set("requirepass", "new")
+        first.kill(), second.kill()
+        shutil.rmtree(first.data)
+        first.start("--requirepass", "old").ready(), second.start("--requirepass", "new").ready()
+        wait_for(lambda: "has a member at this address" in first.output(), "it is told")
+
+
 def test_a_new_cluster_with_a_dead_members_address_is_left_alone(tmp_path: Path) -> None:
     with Cluster(tmp_path / "old").start() as old, Cluster(tmp_path / "new") as new:
         old[3].kill()

@@ -14,6 +14,7 @@ import redis
 
 from makoredis.boot.join import joining
 from makoredis.command_line import main
+from makoredis.server.users.node_login import finder_password, node_password
 from tests.certificates import Authority
 from tests.cluster.archiving import ctl
 from tests.cluster.namespaces import Network, Unavailable
@@ -100,6 +101,7 @@ def test_a_join_needs_the_secret_and_a_refusal_changes_nothing(tmp_path: Path) -
         for words, reason in [
             ((), "needs its password"),
             (("--requirepass", "guess"), "needs its password"),
+            (("--requirepass", "guess", *login[2:]), "needs its password"),
             (login[:2], "wrong or missing secret"),
             ((*login[:3], "guess"), "wrong or missing secret"),
             (("--config", str(file), *login), "this is cluster 'makoredis', not 'other'"),
@@ -112,8 +114,23 @@ def test_a_join_needs_the_secret_and_a_refusal_changes_nothing(tmp_path: Path) -
         assert first.members() == [1]
         assert not (first.data / "member.json").exists()
         assert "has other data" in new.run("--join", first.address, "--dir", str(first.data), *login).refusal()
-        new.start("--join", first.address, "--requirepass", "revoked", *login[2:]).ready()
-        assert first.members() == [1, 2] and new.client().get("key") is None
+        new.start("--join", first.address, *login).ready()
+        later = commands.new().start("--join", first.address, "--requirepass", "revoked", *login[2:]).ready()
+        assert first.members() == [1, 2, 3] and later.client(password="word").get("key") is None
+
+
+@pytest.mark.parametrize("secret", ["", "former password"])
+def test_a_standalone_node_gives_nothing_to_a_client_without_its_password(tmp_path, secret):
+    """A proxy may run as the node's system user, and a redis.conf often has an old password as its `masterauth`."""
+    with Commands(tmp_path) as commands:
+        node = commands.new().start("--requirepass", "word", *["--masterauth", secret] * bool(secret)).ready()
+        for password in filter(None, ("any", secret, node_password(secret), finder_password(""))):
+            with pytest.raises(redis.AuthenticationError):
+                node.client(username="masterauth", password=password).execute_command("MAKO", "JOIN", "ROSTER")
+        finder = node.client(username="masterauth", password=finder_password(secret or "word"))
+        for words in (("JOIN", "ROSTER"), ("JOIN", "OFFER", "{}", ""), ("RECOVER", "STATE"), ("STATUS",)):
+            with pytest.raises(redis.exceptions.NoPermissionError):
+                finder.execute_command("MAKO", *words)
 
 
 def test_joining_opens_no_way_around_the_password(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -253,6 +253,36 @@ def test_an_empty_node_gives_nothing_to_the_password_of_its_files(files):
     assert len(replies(client)) == 2 and b"secret" not in client.replies
 
 
+def test_a_restarted_member_gives_no_secret_or_setting_to_a_password_that_it_last_knew():
+    world = World()
+    assert answer(world, 1, "CONFIG SET requirepass revoked") == ["OK"]
+    world.run(500)
+    third = world.node(3)
+    third.crash()
+    assert answer(world, 1, "AUTH revoked", "CONFIG SET requirepass new") == ["OK", "OK"]
+    world.isolate(third)
+    third.parameters["masterauth"] = "secret"
+    third.start()
+    held = ("CONFIG GET masterauth", "CONFIG SET masterauth mine", "CONFIG REWRITE", "ACL LIST", "ACL GETUSER default")
+    clients = [world.send(3, "AUTH revoked", command) for command in held]
+    _, shown, *others = answer(world, 3, "AUTH revoked", "CONFIG GET master*", "CONFIG SET loglevel warning", "ACL LOG")
+    assert "secret" not in shown and others == ["OK", []]
+    world.run(500)
+    assert [replies(client) for client in clients] == [["OK"]] * len(held)
+
+
+def test_a_user_named_masterauth_and_the_login_by_the_secret_both_work():
+    world = World()
+    assert answer(world, 1, "CONFIG SET masterauth secret", "ACL SETUSER masterauth on >own +get ~*") == ["OK", "OK"]
+    for rule in ("on", "nopass", "off"):
+        assert answer(world, 1, f"ACL SETUSER masterauth {rule}") == ["OK"]
+        login, roster = answer(world, 1, f"AUTH masterauth {node_password('secret')}", "MAKO JOIN ROSTER")
+        assert login == "OK" and not roster.startswith("NOPERM")
+    for password in ("own", "secret"):
+        assert answer(world, 1, f"ACL SETUSER masterauth on >{password}") == ["OK"]
+        assert answer(world, 1, f"AUTH masterauth {password}", "GET k") == ["OK", None]
+
+
 def test_a_restarted_node_without_a_password_is_recovered_only_with_the_secret():
     world = World()
     for each in world.up():

@@ -87,7 +87,7 @@ def test_a_restarted_node_knows_the_password_without_its_peers(witnesses: tuple[
     third = world.node(3)
     third.start()
     assert ask(world, third, "PING / GET k / INFO") == 3 * NOAUTH
-    assert answer(world, 3, "AUTH secret", "CONFIG GET requirepass") == ["OK", ["requirepass", "secret"]]
+    assert answer(world, 3, "AUTH secret", "PING") == ["OK", "PONG"]
 
 
 @pytest.mark.parametrize("witnesses", [(), (NodeId(3),)])
