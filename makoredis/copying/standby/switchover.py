@@ -16,6 +16,7 @@ import shlex
 import time
 from contextlib import ExitStack, closing, suppress
 
+from makoredis.base.levels import LEVEL_MIN
 from makoredis.base.record import changed, record
 from makoredis.base.uptime import monotonic
 from makoredis.client.cluster import RETRY_SECONDS
@@ -155,6 +156,8 @@ class Switchover:
         old, new, source, target = self._old, self._new, self._source, self._target
         if set(old.role.ids) & set(new.role.ids):
             raise Failed(f"{source} and {target} are the same cluster")
+        if old.role.level < LEVEL_MIN and len(old.role.members) > 1:  # a cut-off node could write behind the mark
+            raise Failed(f"{source} is at feature level {old.role.level}; use the makoctl of its release, or finalize")
         if old.role.mark is not None:
             if not new.has_history(old.mark.history):
                 raise Failed(f"{source} is a standby of {old.mark.source}; promote it first")

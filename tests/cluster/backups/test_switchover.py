@@ -17,9 +17,10 @@ from redis.retry import Retry
 from redis.sentinel import MasterNotFoundError, Sentinel
 
 from makoredis.admin.ctl.makoctl import table
+from makoredis.base.record import changed
 from makoredis.client.wire import Address
 from makoredis.copying.standby import promotion
-from makoredis.copying.standby.connection import Standby
+from makoredis.copying.standby.connection import Standby, decode_role
 from makoredis.copying.standby.switchover import Options, Switchover
 from makoredis.copying.standby.writer import Writer
 from makoredis.server.settings.model import Edit, Settings, edited
@@ -195,6 +196,15 @@ def test_a_repeat_finishes_an_interrupted_switch(tmp_path, pair, point, writable
     assert not b.client(db=15).exists(POSITION_KEY)
     check_follows_back(tmp_path, b, a)
     assert a.client().lrange("list", 0, -1) == [b"before", b"after"]
+
+
+def test_a_source_whose_leaders_have_no_floors_is_refused(pair):
+    def decode_at_level_9(reply):
+        return changed(decode_role(reply), level=9, members=[1, 2, 3])
+
+    with patch("makoredis.copying.standby.connection.decode_role", decode_at_level_9):
+        assert "is at feature level 9" in switch(*pair, status=1)["error"]
+    assert takes_writes(pair[0])
 
 
 @pytest.mark.sample(3)
