@@ -2,7 +2,7 @@
 
 A *history* is `NAME/ID`. Archives, feed positions, standbys and Redis replicas store that of their source. A standalone
 node has no cluster id, so its history has its directory's id. When it gets peers, it gets a cluster id that
-begins with that id. So every member knows both, also after the first node has been removed.
+ends with that id. So every member knows both, also after the first node has been removed.
 """
 
 from collections.abc import Collection
@@ -12,8 +12,11 @@ from makoredis.cluster.topology.members import notes_of
 
 
 def grown_id(directory_id: str, random_id: str) -> str:
-    """Returns the cluster id of a standalone node that gets peers. Two copies of a directory get different ones."""
-    return f"{directory_id}-{random_id}"
+    """Returns the cluster id of a standalone node that gets peers. Two copies of a directory get different ones.
+
+    The random part is first, because a standby's hold is named by the beginning of its id.
+    """
+    return f"{random_id}-{directory_id}"
 
 
 def lineage_of(node: Node) -> list[str]:
@@ -23,7 +26,7 @@ def lineage_of(node: Node) -> list[str]:
     This does not hold after `--alone`, whose survivor may lack writes that a copy of the old cluster has.
     """
     identity, notes = node.identity, notes_of(node.metadata.core.state.configuration)
-    origin, is_grown, _ = identity.cluster_id.partition("-")
+    _, is_grown, origin = identity.cluster_id.partition("-")
     directories = [identity.directory_id, *(each.id for each in notes.directories.values() if each.is_recorded)]
     former = [origin] if is_grown else [] if identity.lost() else directories
     return [*dict.fromkeys([identity.cluster_id or identity.directory_id, *former])]

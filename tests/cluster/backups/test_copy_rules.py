@@ -11,8 +11,9 @@ import pytest
 import redis
 
 from makoredis.base.record import wire_decoder
+from makoredis.server.state.lineage import grown_id
 from makoredis.server.state.takeovers import LOADS, STANDBY_COPY, TAKEOVER, copies_of
-from makoredis.server.transfer.standby import Role
+from makoredis.server.transfer.standby import Role, consumer_of
 from tests.cluster.archiving import Archiver, ctl
 from tests.cluster.backups.test_redis_replicas import catch_up, port_of, serving
 from tests.cluster.backups.test_standby import following
@@ -307,6 +308,10 @@ def knows_the_grown_cluster(scene, kind):
     first.kill()
     with reading(scene, kind, second, state) as catch_up_with_node:
         catch_up_with_node()
+
+
+def test_standbys_that_have_grown_from_one_disk_image_share_no_hold():
+    assert consumer_of(grown_id("d" * 32, "a" * 32)) != consumer_of(grown_id("d" * 32, "b" * 32))
 
 
 # -- the table
