@@ -1,5 +1,6 @@
 """A dictionary has only what live values share, follows the data, and is replaced while keys change."""
 
+import gc
 import sys
 from hashlib import sha256
 from random import Random
@@ -252,6 +253,7 @@ def test_packing_saves_memory_where_it_begins_and_the_count_shows_what_is_left(m
     monkeypatch.setattr("makoredis.data.resting.table.PAGE_KEYS_MAX", 64)
     monkeypatch.setattr(compression, "SAMPLE_COUNT", 100)
     filled(101)  # loads zstd
+    gc.collect()  # what earlier tests have left must not be freed during the measurement
     space = Keyspace(2, DataConfig(unpacked_keys=100_000))
     database, before = space.by_id[1], allocated_bytes()
     for number in range(count):
