@@ -5,6 +5,7 @@ from contextlib import suppress
 from random import Random
 from typing import Any
 
+import msgspec
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -345,6 +346,9 @@ def test_a_damaged_series_is_refused_or_can_be_used(place: int, byte: int) -> No
     try:
         value = decode_value(bytes(encoded))
     except BadFormat, KeyError:
+        return
+    except ValueError, msgspec.DecodeError:
+        assert place % len(encoded) == 0, "only the decoder of another type raises these"
         return
     server.space.databases[0].put(b"a", value)
     for line in ("TS.INFO a DEBUG", "TS.RANGE a - + AGGREGATION twa 10", "TS.ADD a 99 1", "TS.DEL a 5 20", "COPY a x"):
