@@ -56,7 +56,9 @@ class Archiver:
             self.process = start_forked(words, self.log_path, program=self.program)
             return self
         with self.log_path.open("ab") as log:
-            command = [sys.executable, "-c", self.program, *words]
+            # Up to 0.10.0, these modules were in the package admin.
+            program = self.program.replace("copying.archive", "admin.archive").replace("admin.ctl.", "admin.")
+            command = [sys.executable, "-c", program, *words]
             self.process = subprocess.Popen(command, cwd=tree, stdout=log, stderr=log)
         return self
 
