@@ -48,7 +48,8 @@ def test_a_salvaged_standby_is_incomplete(tmp_path, source, capsys, is_logged):
         flip(standby.data, VALUES[b"key2"])
         assert salvage.main([str(standby.data)]) == 0
         output = capsys.readouterr()
-        cluster.start()
+        standby.start()  # `cluster.start` waits for a read, which this node never answers
+        wait_for(lambda: standby.output().count("caught up with") == 2, "it has started again")
         check_incomplete(tmp_path, source, standby)
         assert "key2" in output.out and "follow --replace" in output.err
 
