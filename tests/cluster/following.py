@@ -11,6 +11,7 @@ from makoredis.copying.from_redis.verify import _content
 from makoredis.copying.loader.requests import field_deadlines
 from makoredis.data.rdb.payload import restore
 from tests.cluster.processes import ROOT, WAIT_SECONDS
+from tests.cluster.release import makoctl_module
 from tests.forked_process import MAKOCTL, start_forked
 
 _MARKS = count()
@@ -22,7 +23,7 @@ def makoctl(log_path, *words, stdout=None, tree=ROOT):
         process = start_forked(words, log_path, program=MAKOCTL)
     else:
         with log_path.open("ab") as log:
-            command = [sys.executable, "-m", "makoredis.admin.ctl.makoctl", *map(str, words)]
+            command = [sys.executable, "-m", makoctl_module(tree), *map(str, words)]
             process = subprocess.Popen(command, cwd=tree, stdout=stdout or log, stderr=log)
     try:
         yield process

@@ -62,10 +62,14 @@ def run_python(tree: Path, *words: object) -> str:
     return done.stdout
 
 
+def makoctl_module(tree: Path) -> str:
+    """The module that runs the makoctl in a tree. It has moved between releases."""
+    is_old = (tree / "makoredis/admin/makoctl.py").exists()
+    return "makoredis.admin.makoctl" if is_old else "makoredis.admin.ctl.makoctl"
+
+
 def run_makoctl(tree: Path, *words: object) -> str:
-    """The output of the makoctl in a tree. Its module has moved between releases."""
-    module = "makoctl" if (tree / "makoredis/admin/makoctl.py").exists() else "ctl.makoctl"
-    return run_python(tree, "-m", f"makoredis.admin.{module}", *words)
+    return run_python(tree, "-m", makoctl_module(tree), *words)
 
 
 class UpgradableNode(Node):

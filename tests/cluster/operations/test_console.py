@@ -86,7 +86,7 @@ def test_the_page_follows_the_cluster_while_nodes_are_killed(tmp_path: Path) -> 
         wait_texts("#verdict, .reason", lambda found: found == ["degraded", *reasons])
         wait_texts("#shard-1 .replica", lambda found: "leader" in found[:2] and found[2] == "down")
         assert texts("#node-3 .badge") == ["down"]
-        wait_texts("#events td", lambda found: "node 3 became unreachable" in found)
+        wait_texts("#events td", lambda found: "node 3 became unreachable from node 1, 2" in found)
         assert any("node 3" in text for text in texts(".u-legend th")), "its history outlives it"
 
         cluster[2].kill()
