@@ -15,8 +15,8 @@ from tests.swarm.tours import Tour
 ACTIONS = Events()
 NODES_MAX, SHARDS_MAX = 6, 5
 NOT_DRAWN = {
-    "It reads and changes no data of a cluster.": "demo example init",
-    "It needs ssh and the hosts of init. The rows of faults and upgrades restart nodes.": "restart",
+    "It reads and changes no data of a cluster.": "demo example",
+    "It works on folders and hosts for ssh and systemd, which these clusters lack.": "init restart",
 }
 
 
