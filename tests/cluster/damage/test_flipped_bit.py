@@ -323,6 +323,8 @@ def test_an_export_saves_the_keys_that_are_intact_only_in_memory(new_server, tmp
     server = new_server().start()
     server.client().mset(VALUES)
     saved(server.client())
+    # An export rewrites each block that has an overwritten value. That would also replace the damaged block.
+    assert rdb_tool.main(["export", str(tmp_path / "earlier.rdb"), "--port", str(server.port)]) == 0
     server.stop()
     compact(server.data)
     flip(server.start().data, VALUES[b"key2"])
