@@ -56,7 +56,8 @@ def config_rewrite(server: "Server", session: Session) -> Reply:
     if table["shows-cluster"] == "except-info" and SHOWS_CLUSTER not in local.of_files:
         table.set_at_start("shows-cluster", "auto")  # the node has set it, and Redis would refuse the line
     try:
-        table.values |= _as_in_file(file, config.unwritten)
+        if config.unwritten:
+            table.values |= _as_in_file(file, config.unwritten)
         if redis_conf.is_redis_conf(file):
             has_users = server.acl.file() is None
             users, password = server.acl.lines() if has_users else [], server.config.requirepass
