@@ -15,6 +15,7 @@ from tests.sim.cluster.node import Process
 from tests.sim.cluster.system import System
 from tests.swarm.hunt import play
 from tests.swarm.plan import draw
+from tests.swarm.tasks import PROGRAMS
 
 FAILOVERS = "strings,lists,crowd,crowd-vanishes,queues,nodes=3,shards=3,log_keep_bytes=4096,pause,transfer,isolate"
 
@@ -69,7 +70,8 @@ def _cycles(objects):
 def _classes_of_nodes(cycle):
     """Returns the names of a cycle's classes, apart from those of tools, which never freeze objects."""
     kinds = {type(each) for each in cycle}
-    own = [each for each in kinds if each.__module__.startswith("makoredis.") and ".admin." not in each.__module__]
+    own = [each for each in kinds if each.__module__.startswith("makoredis.")]
+    own = [each for each in own if not each.__module__.startswith(PROGRAMS)]
     return " ".join(sorted(each.__name__ for each in own))
 
 
