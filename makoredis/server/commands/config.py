@@ -1,5 +1,6 @@
 """CONFIG: parameters at run time."""
 
+from collections.abc import Mapping
 from copy import deepcopy
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -59,6 +60,8 @@ def config_rewrite(server: "Server", session: Session) -> Reply:
         if config.unwritten:
             table.values |= _as_in_file(file, config.unwritten)
         if redis_conf.is_redis_conf(file):
+            if _has_random_port(config.at_start) and _has_random_port(table.values):  # only a flag can ask for one
+                table.values["port"] = _as_in_file(file, ("port",)).get("port", table.defaults["port"])
             has_users = server.acl.file() is None
             users, password = server.acl.lines() if has_users else [], server.config.requirepass
             is_revoked = bool(password) and hash_of(password) not in server.acl.default.passwords
@@ -71,6 +74,11 @@ def config_rewrite(server: "Server", session: Session) -> Reply:
         raise ClientError(f"ERR Rewriting config file: {reason}") from None
     server.settings.saved(written)
     return OK
+
+
+def _has_random_port(values: Mapping[str, str]) -> bool:
+    """Port 0 means a random port if the server has no other place to listen."""
+    return values["port"] == values["tls-port"] == "0" and not values["unixsocket"]
 
 
 def _as_in_file(file: str, names: tuple[str, ...]) -> dict[str, str]:
