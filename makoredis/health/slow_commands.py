@@ -6,17 +6,26 @@ from makoredis.base.record import fields_of
 from makoredis.health.reports import HISTORY_SECONDS, SlowCommand
 from makoredis.server.stats.slowlog import SLOWEST_MAX
 
+START_ERROR_SECONDS = 2
+"""Two estimates of one process's start differ by less: uptimes are whole seconds, and reports take time."""
+
 
 class SlowCommandHistory:
     """Has up to `SLOWEST_MAX` commands from each node's running process, and as many from its earlier processes."""
 
     def __init__(self) -> None:
         self._by_node: dict[int, list[SlowCommand]] = {}
+        self._running: dict[int, tuple[float, list[SlowCommand]]] = {}
+        """Each node's running process has its start here, and the commands of its last report."""
 
     def add(self, node: int, reported: Iterable[SlowCommand], started: float) -> None:
         """Replaces what the node's running process has reported before. `started` is its start, in Unix seconds."""
         reported = list(reported)
-        earlier = [each for each in self._by_node.get(node, ()) if each.at <= started and each not in reported]
+        started_before, replaced = self._running.get(node, (started, []))
+        if started > started_before + START_ERROR_SECONDS:
+            replaced = []
+        self._running[node] = (started, reported)
+        earlier = [each for each in self._by_node.get(node, ()) if each not in replaced and each not in reported]
         self._by_node[node] = sorted(earlier, key=lambda each: -each.duration_us)[:SLOWEST_MAX] + reported
 
     def slowest(self, now: float) -> list[dict[str, object]]:

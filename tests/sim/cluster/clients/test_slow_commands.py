@@ -5,6 +5,7 @@ from itertools import product
 import pytest
 
 from makoredis.health import probe
+from makoredis.health.reports import SlowCommand
 from makoredis.health.slow_commands import SlowCommandHistory
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import World
@@ -59,6 +60,13 @@ def test_the_console_shows_it_once_at_the_node_that_executed_it(monkeypatch):
     history.add(leader.id, [], now + 1)  # it has restarted
     assert [each["node"] for each in history.slowest(now) if each["name"] == "SORT"] == [leader.id]
     assert history.slowest(now + 3600) == []
+
+
+def test_a_reset_also_drops_the_commands_of_a_nodes_first_second():
+    history = SlowCommandHistory()
+    history.add(1, [SlowCommand(1000, "SET", 900)], 1000.4)
+    history.add(1, [SlowCommand(1001, "KEYS", 5)], 1001.3)  # the uptime is in whole seconds
+    assert [each["name"] for each in history.slowest(1002)] == ["KEYS"]
 
 
 def test_a_long_step_of_expiry_is_the_latency_event_of_redis(monkeypatch):
