@@ -4,7 +4,7 @@ python -m tools.gen_commands
 """
 
 import sys
-from collections.abc import Iterable
+from collections.abc import Container
 from pathlib import Path
 
 from makoredis.commands.table import TABLE, CommandRow
@@ -49,8 +49,8 @@ HEAD = """\
 <!-- Written by `make docs` from the command table and the server's routes; changes belong there. -->
 
 makoredis implements {implemented} commands and subcommands. Of the commands up to Redis 7.4, {missing} are missing.
-Names, arity, flags and key positions match Redis (`COMMAND INFO`). *Since* is the version of Redis, or of the module,
-that introduced the command. `DELIFEQ` comes from Valkey.
+They work as in Redis, except as [Compatibility](compatibility.md) says. `COMMAND DOCS NAME` describes each one.
+`DELIFEQ` comes from Valkey. [The last section](#commands-of-makoredis) has the commands that only makoredis has.
 """
 
 
@@ -60,23 +60,18 @@ def page() -> str:
     rows = [row for row in TABLE.values() if row.name in routes or not row.row.get("has_subcommands")]
     missing = [row for row in rows if row.name not in routes]
     parts = [HEAD.format(implemented=len(rows) - len(missing), missing=len(missing))]
-    summaries = {name: route.summary for name, route in routes.items()}
+    own = [row for row in rows if row.name.startswith("MAKO")]
     for group, title in TITLES.items():
-        parts.append(_section(title, [row for row in rows if row.group == group], summaries))
+        parts.append(_section(title, [row for row in rows if row.group == group and row not in own], routes))
+    table = [f"| `{_shown(row)}` | {_escaped(routes[row.name].summary)} |\n" for row in own]
+    parts.append("## Commands of makoredis\n\n| command | what it does |\n|---|---|\n" + "".join(table))
     return "\n".join(parts)
 
 
-def _section(title: str, rows: Iterable[CommandRow], summaries: dict[str, str]) -> str:
-    lines = [f"## {title}", "", "| command | since | what it does |", "|---|---|---|"]
-    missing = []
-    for row in rows:
-        if row.name in summaries:
-            lines.append(f"| `{_shown(row)}` | {row.since} | {_escaped(summaries[row.name])} |")
-        else:
-            missing.append(f"`{_shown(row)}`")
-    if missing:
-        lines += ["", f"Not implemented: {', '.join(missing)}."]
-    return "\n".join(lines) + "\n"
+def _section(title: str, rows: list[CommandRow], implemented: Container[str]) -> str:
+    present = ", ".join(f"`{_shown(row)}`" for row in rows if row.name in implemented)
+    missing = ", ".join(f"`{_shown(row)}`" for row in rows if row.name not in implemented)
+    return f"## {title}\n\n{present}\n" + (f"\nNot implemented: {missing}.\n" if missing else "")
 
 
 def _shown(row: CommandRow) -> str:

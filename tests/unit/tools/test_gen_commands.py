@@ -16,7 +16,9 @@ def test_every_group_of_the_table_has_its_section() -> None:
 def test_what_is_implemented_and_what_is_not_are_told_apart() -> None:
     page = gen_commands.page()
     routes = Routes().by_name
-    assert "| `GET` | 1.0.0 | " in page
-    missing = next(row for row in TABLE.values() if row.name not in routes and not row.row.get("has_subcommands"))
-    assert f"| `{missing.name.replace('|', ' ')}` |" not in page
-    assert f"`{missing.name.replace('|', ' ')}`" in page
+    missing = "".join(line for line in page.splitlines() if line.startswith("Not implemented:"))
+    for row in TABLE.values():
+        if row.name in routes or not row.row.get("has_subcommands"):
+            shown = f"`{row.name.replace('|', ' ')}`"
+            assert shown in page and (shown in missing) == (row.name not in routes), row.name
+    assert f"| `MAKO RANGE` | {routes['MAKO|RANGE'].summary} |" in page
