@@ -21,7 +21,9 @@ from tools.ports import free_ports
 
 PAGE = (ROOT / "docs/troubleshooting.md").read_text("utf-8").partition("\n## Replies are slow")[2]
 PREPARE, ASK = (block.split("\n") for block in re.findall(r"```\n(.*?)\n```", PAGE, re.DOTALL))
-ROWS = [[cell.strip() for cell in line.split("|")[1:-1]] for line in PAGE.splitlines() if line.startswith("| `")]
+WITH_SHARDS = (ROOT / "docs/shards.md").read_text("utf-8").partition("\n## Replies are slow")[2].partition("\n## ")[0]
+LINES = (PAGE + WITH_SHARDS).splitlines()
+ROWS = [[cell.strip() for cell in line.split("|")[1:-1]] for line in LINES if line.startswith("| `")]
 SPIKES_MIN = 3
 
 
