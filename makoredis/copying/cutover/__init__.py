@@ -4,4 +4,5 @@
 * `guard`: ends a cut-over whose tool was killed
 * `sentinels`: finds the master, holds failovers, and announces the target
 * `users`: copies the logins
+* `parameters`: the settings that applications depend on
 """
