@@ -131,8 +131,12 @@ class Access:
         Every reply is checked before it is encoded. A handler that copies a value for each of its arguments, which may
         all be the same, also calls this as it goes.
         """
-        if size > self.reply_room and (not self.in_script or size > _SCRIPT_REPLY_BYTES):
+        if size > self.reply_room and size > self.reply_bytes_max():
             raise ReplyTooLong
+
+    def reply_bytes_max(self) -> int:
+        """Returns how long the present command's reply may be."""
+        return max(self.reply_room, _SCRIPT_REPLY_BYTES) if self.in_script else self.reply_room
 
     # -- reading
 

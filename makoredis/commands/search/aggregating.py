@@ -42,7 +42,7 @@ from makoredis.search.query.nodes import Nearest, distance_name
 from resp.replies import Reply
 
 if TYPE_CHECKING:
-    from makoredis.search.aggregation.documents import Columns
+    from makoredis.search.aggregation.documents import Column, Columns
     from makoredis.search.arrays import Places
 
 _AT_ONCE: Final = 1000
@@ -88,10 +88,15 @@ class Plan:
     """
 
     def __init__(
-        self, definition: Definition, aggregation: Aggregation, distances: Iterable[bytes], chance: Random
+        self,
+        definition: Definition,
+        aggregation: Aggregation,
+        distances: Iterable[bytes],
+        chance: Random,
+        bytes_max: int,
     ) -> None:
         """Raises: ClientError."""
-        self.documents = table = Table(definition)
+        self.documents = table = Table(definition, bytes_max)
         for name in distances:
             if definition.attribute(name):
                 raise ClientError(f"Property `{printable(name)}` already exists in schema")
@@ -109,6 +114,11 @@ class Plan:
         self.results = table
         self.has_arrays = definition.is_json and aggregation.query.has_arrays
         self.leading = len([*takewhile(lambda step: isinstance(step, Load | Apply | Filter), aggregation.steps)])
+
+    def readable(self, columns: "Iterable[Column | None]") -> "list[Column | None]":
+        """Returns the documents' columns, by place, as the steps want them."""
+        pairs = zip(columns, self.documents.sources)
+        return [with_arrays(each, source) if self.has_arrays and source and each else each for each, source in pairs]
 
     def following(self) -> Run | None:
         """The step behind the leading ones."""
@@ -169,7 +179,7 @@ def find(access: Access, definition: Definition, words: Sequence[bytes]) -> Foun
     if isinstance(node, Nearest):
         nearest = Sought(distance_name(node), node.count)
         places = places[np.argsort(matching.distances[nearest.distance][places], kind="stable")]
-    plan = Plan(definition, aggregation, matching.distances, Random(0))
+    plan = Plan(definition, aggregation, matching.distances, Random(0), access.reply_bytes_max())
     choice = plan.choice()
     if matching.index.is_bounded and nearest is None and (choice is None or choice[0].end != 0):
         from makoredis.commands.search.windows import Windows
@@ -180,7 +190,7 @@ def find(access: Access, definition: Definition, words: Sequence[bytes]) -> Foun
         places = windows.places
     if choice is not None and (nearest is None or access.space.slot_table is None):
         places = _chosen(reader, plan, *choice, places)
-    columns = [reader.column(source, places).pack() for source in plan.documents.sources if source is not None]
+    columns = [each.pack() for each in reader.columns(plan.documents.sources, places) if each is not None]
     return Found(total, len(places), [*matching.distances], columns, nearest, matching.is_cut)
 
 
@@ -200,7 +210,7 @@ def _chosen(reader: Reader, plan: Plan, choice: Arranged, filters: int, places: 
         return _until(reader, plan, choice.end, filters, places) if filters else places[: choice.end]
     keys = {place for place, _ in choice.keys}
     sources = enumerate(plan.documents.sources)
-    columns = [reader.column(source, places) if source and place in keys else None for place, source in sources]
+    columns = reader.columns([source if place in keys else None for place, source in sources], places)
     first = Columns(columns, len(places), len(places)).first_places(choice.keys, choice.end)
     return places if first is None else places[np.sort(first)]  # their present order decides between equal keys
 
@@ -212,7 +222,7 @@ def _until(reader: Reader, plan: Plan, wanted: int, filters: int, places: "Place
     end, count, passed = 0, _AT_ONCE, 0
     while passed < wanted and end < len(places):
         some = places[end : end + count]
-        columns = [None if source is None else reader.readable(source, some) for source in plan.documents.sources]
+        columns = plan.readable(reader.columns(plan.documents.sources, some))
         end, count = end + len(some), 2 * count
         try:
             passed += sum(1 for _ in plan.run(Columns(columns, len(some), len(some)), Progress(), filters))
@@ -229,13 +239,13 @@ def show(definition: Definition, words: Sequence[bytes], found: list[Found], ask
     aggregation, progress = parse_aggregation(words), Progress()
     query = aggregation.query
     check_format(definition, query, asker.protocol)
-    plan = Plan(definition, aggregation, found[0].distances, Random(asker.now_ms))
+    plan = Plan(definition, aggregation, found[0].distances, Random(asker.now_ms), asker.reply_bytes_max)
     if any(each.passed is not None for each in found):
         from makoredis.commands.search.windows import documents
 
         rows = plan.run(documents(plan, found), progress, first=plan.leading)
     else:
-        rows = plan.run(_documents(plan, found, has_arrays=plan.has_arrays), progress)
+        rows = plan.run(_documents(plan, found), progress)
     hidden = definition.hidden_fields()
     is_cut = any(each.is_cut for each in found)
     shown = Shown(hidden, is_expanded=query.is_expanded, has_content=query.has_content, is_cut=is_cut)
@@ -245,15 +255,12 @@ def show(definition: Definition, words: Sequence[bytes], found: list[Found], ask
     return open_cursor(definition, results, aggregation.cursor, asker)
 
 
-def _documents(plan: Plan, found: list[Found], *, has_arrays: bool) -> "Columns":
+def _documents(plan: Plan, found: list[Found]) -> "Columns":
     """What all shards have found, as it was before the first step."""
-    from makoredis.search.aggregation.documents import Column, Columns, unpack
+    from makoredis.search.aggregation.documents import Columns, unpack
 
     packed = zip(*(each.columns for each in found))
-    columns: list[Column | None] = []
-    for source in plan.documents.sources:
-        column = None if source is None else unpack(next(packed))
-        columns.append(with_arrays(column, source) if has_arrays and source and column else column)
+    columns = plan.readable([None if source is None else unpack(next(packed)) for source in plan.documents.sources])
     documents = Columns(columns, sum(each.count for each in found), sum(each.total for each in found))
     nearest = found[0].nearest
     if nearest is None or len(found) == 1:

@@ -57,9 +57,9 @@ class _Plan:
         results: those behind the last one.
     """
 
-    def __init__(self, definition: Definition, request: HybridRequest, chance: Random) -> None:
+    def __init__(self, definition: Definition, request: HybridRequest, chance: Random, bytes_max: int) -> None:
         """Raises: ClientError."""
-        self.documents = table = Table(definition)
+        self.documents = table = Table(definition, bytes_max)
         steps = request.aggregation.steps
         loads = [step for step in steps if isinstance(step, Load)] or [Load([(_KEY, _KEY), (SCORE, SCORE)])]
         if request.score_name:
@@ -133,9 +133,10 @@ def find(access: Access, definition: Definition, words: Sequence[bytes]) -> Foun
     columns = [_spread(places, fitting[best], worth[best])[order], _spread(places, close, distances)[order]]
     places = places[order]
     reader = Reader(access, matching, node, query)
-    sources = _Plan(definition, request, Random(0)).documents.sources
+    sources = _Plan(definition, request, Random(0), access.reply_bytes_max()).documents.sources
     packed = [Numbers(column).pack() for column in columns]
-    packed += [reader.column(source, places).pack() for source in sources if source and not _is_score(source)]
+    loaded = reader.columns([source for source in sources if source and not _is_score(source)], places)
+    packed += [column.pack() for column in loaded if column is not None]
     return Found(packed, matching.is_cut)
 
 
@@ -216,7 +217,7 @@ def show(definition: Definition, words: Sequence[bytes], found: list[Found], ask
     """The reply. Raises: ClientError."""
     request = parse_hybrid(words)
     query = request.aggregation.query
-    plan = _Plan(definition, request, Random(asker.now_ms))
+    plan = _Plan(definition, request, Random(asker.now_ms), asker.reply_bytes_max)
     total, rows = plan.run(_documents(plan, definition, request, found))
     hidden = definition.hidden_fields()
     is_cut = any(each.is_cut for each in found)

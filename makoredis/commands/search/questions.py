@@ -9,7 +9,7 @@ from typing import Any, Final
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.record import record, wire_decoder
 from makoredis.commands.registry import command
-from makoredis.data.access import Access
+from makoredis.data.access import REPLY_BYTES_CEILING, Access
 from makoredis.search.catalog import find_definition
 from makoredis.search.definition import Definition
 from resp.replies import Reply
@@ -23,6 +23,7 @@ class Asker:
     now_ms: int
     state: dict[bytes, Any]
     """What this node keeps between commands, such as cursors; gone when it stops."""
+    reply_bytes_max: int = REPLY_BYTES_CEILING
 
 
 Find = Callable[[Access, Definition, Sequence[bytes]], Any]
@@ -90,4 +91,4 @@ def asker_of(access: Access) -> Asker:
     """The client whose command runs, on the node that keeps its cursors."""
     from makoredis.commands.search.engine import engine_of
 
-    return Asker(access.protocol, access.now_ms, engine_of(access.space).kept)
+    return Asker(access.protocol, access.now_ms, engine_of(access.space).kept, access.reply_bytes_max())

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any, Final
 
-from makoredis.base.errors import ClientError
+from makoredis.base.errors import ClientError, ReplyTooLong
 from makoredis.base.record import record
 from makoredis.commands.search.request import Request
 from makoredis.data.json_text import Json, decode
@@ -12,6 +12,7 @@ from makoredis.search.aggregation.expressions import MATCHED_TERMS
 from makoredis.search.aggregation.steps import EVERYTHING, Progress, Row, Table
 from makoredis.search.aggregation.values import MISSING, JsonValues, Value, number_text
 from makoredis.search.definition import Definition
+from resp.encode import estimated_size
 from resp.replies import Double, Map, Reply, Simple
 
 WORDS_CUT: Final = Simple("Max prefix expansions limit was reached")
@@ -47,6 +48,7 @@ class Results:
         self._rows = rows
         self._progress = progress
         self._shown = shown
+        self._bytes_max = self._room = table.bytes_max
         self._hidden = {EVERYTHING, MATCHED_TERMS, *shown.hidden}
         self._places = [(name, place) for name, place in table.places.items() if name not in self._hidden]
         self._everything = table.places.get(EVERYTHING)
@@ -72,7 +74,7 @@ class Results:
 
         Raises: ClientError if there is none because of a fault.
         """
-        self._progress.total = 0
+        self._progress.total, self._room = 0, self._bytes_max
         rows, fault = [], None
         first = next(self._rows, None)
         total = self._progress.total  # RESP2 says so before it reads on
@@ -80,6 +82,8 @@ class Results:
             rows.append(self._row(first))
             try:
                 rows += map(self._row, islice(self._rows, None if count is None else count - 1))
+            except ReplyTooLong:
+                raise
             except ClientError as error:
                 fault = error
         self.is_done = fault is not None or count is None or len(rows) < count
@@ -96,6 +100,9 @@ class Results:
             fields = row[self._everything]
             self._further.update(dict.fromkeys(name for name in fields if name not in self._hidden))
             pairs += [(name, fields[name]) for name in self._further if name in fields]
+        self._room -= sum([len(value) if type(value) is bytes else estimated_size(value) for _, value in pairs])
+        if self._room < 0:
+            raise ReplyTooLong
         return Map(pairs)
 
     def _value(self, value: Value) -> Any:

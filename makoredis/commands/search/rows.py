@@ -1,8 +1,10 @@
 """Reads of documents what an aggregation needs of them: a column for each property."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
+from makoredis.base.errors import ReplyTooLong
 from makoredis.commands.json.path import parse_query
 from makoredis.commands.search.documents import json_value
 from makoredis.commands.search.engine import searched
@@ -37,11 +39,30 @@ class Reader:
         self._matching = matching
         self._index = matching.index
         self._node = node
+        self._bytes_max = access.reply_bytes_max()
         self._has_arrays = request.has_arrays
         self._yardstick = yardstick_of(request, payload_reader(self._access, matching.index.definition))
 
-    def column(self, source: Source, places: "Places") -> "Column":
-        """What documents have of a property."""
+    def columns(self, sources: Iterable[Source | None], places: "Places") -> "list[Column | None]":
+        """Returns what documents have of some properties, with None for a missing source.
+
+        Raises: ReplyTooLong if the columns are larger than the documents by more than a reply may be. Each column is a
+            copy, and a request may load one field under any number of names.
+        """
+        from makoredis.search.aggregation.documents import column_bytes
+
+        whole = Source(Origin.DOCUMENT, b"$") if self._index.definition.is_json else Source(Origin.EVERYTHING)
+        document_bytes = cache(lambda: column_bytes(self._column(whole, places)))
+        columns: list[Column | None] = []
+        excess = -self._bytes_max
+        for source in sources:
+            if excess > 0 and excess > document_bytes():
+                raise ReplyTooLong
+            columns.append(None if source is None else self._column(source, places))
+            excess += column_bytes(columns[-1])
+        return columns
+
+    def _column(self, source: Source, places: "Places") -> "Column":
         from makoredis.search.aggregation.documents import Numbers, Values, texts
 
         attribute, index = source.attribute, self._index
@@ -67,11 +88,6 @@ class Reader:
         if source.origin is Origin.QUERY or self._index.definition.is_json or attribute is None:
             return source.origin is not Origin.QUERY
         return source.origin is not Origin.SORTED and attribute.kind not in (Kind.NUMERIC, Kind.TAG)
-
-    def readable(self, source: Source, places: "Places") -> "Column":
-        """The same as the steps want it."""
-        column = self.column(source, places)
-        return with_arrays(column, source) if self._has_arrays and self._index.definition.is_json else column
 
     def _of_query(self, name: bytes, places: "Places") -> "Column":
         """What the query says of documents."""

@@ -16,10 +16,20 @@ from makoredis.base.errors import ClientError
 from makoredis.commands.search.rows import Reader, all_found, with_arrays
 from makoredis.data.access import Access
 from makoredis.data.keyspace import Cold
-from makoredis.search.aggregation.documents import Column, Columns, Numbers, Texts, Values, spread, texts, unpack
+from makoredis.search.aggregation.documents import (
+    Column,
+    Columns,
+    Numbers,
+    Texts,
+    Values,
+    column_bytes,
+    spread,
+    texts,
+    unpack,
+)
 from makoredis.search.aggregation.packed import PackedColumn
 from makoredis.search.aggregation.steps import Arranged, Progress, Row, arranged
-from makoredis.search.aggregation.values import MISSING, JsonValues, Value
+from makoredis.search.aggregation.values import MISSING, JsonValues, long_bytes
 from makoredis.search.arrays import Places
 
 if TYPE_CHECKING:
@@ -27,8 +37,6 @@ if TYPE_CHECKING:
 
 WINDOW_BYTES: Final = 1 << 20
 WINDOW_DOCUMENTS: Final = 1000
-_SHORT_BYTES: Final = 64
-"""So much of each value is not counted: it is less than the document's key takes."""
 
 Passed = tuple[Places, list[Column | None]]
 """Which of some documents pass the leading steps, and by place what is needed of these."""
@@ -70,8 +78,7 @@ class Windows:
             for start, (passed, columns) in self._each(plan.needed(plan.leading)):
                 parts.append((passed + start, columns))
                 if is_cursor or plan.is_grouping():
-                    size += sum(_size(each.values()) for each in columns if each and not isinstance(each, Texts))
-                    size += sum(_size(each.texts) for each in columns if isinstance(each, Texts))
+                    size += sum(map(column_bytes, columns))
                     self._check(size)
                 count += len(passed)
                 if wanted is not None and count >= wanted:
@@ -98,7 +105,7 @@ class Windows:
 
         def first(rows: list[Row]) -> list[Row]:
             rows = sorted(islice(arranged(rows, order, count), count), key=itemgetter(-1))
-            self._check(_size(rows))
+            self._check(long_bytes(rows))
             return rows
 
         if count >= len(self.places):
@@ -118,7 +125,7 @@ class Windows:
             full = int(np.searchsorted(sizes, sizes[start] + min(WINDOW_BYTES, self._bytes_max)))
             self._end = min(max(full, start + 1), start + WINDOW_DOCUMENTS, len(self.places))
             some, sources = self.places[start : self._end], enumerate(plan.documents.sources)
-            columns = [self._reader.column(each, some) if each and place in read else None for place, each in sources]
+            columns = self._reader.columns([each if place in read else None for place, each in sources], some)
             yield start, _passing(plan, columns, len(some), kept)
             start = self._end
 
@@ -186,11 +193,3 @@ def _joined(parts: Sequence[Passed]) -> Passed:
     by_place = zip(*(columns for _, columns in parts))
     columns = [None if some[0] is None else unpack([each.pack() for each in some]) for some in by_place]
     return np.concatenate([passed for passed, _ in parts]), columns
-
-
-def _size(value: Value) -> int:
-    if type(value) is bytes:
-        return max(0, len(value) - _SHORT_BYTES)
-    if type(value) is JsonValues:
-        return len(value.text)
-    return sum(map(_size, value.values() if type(value) is dict else value)) if type(value) in (list, dict) else 0

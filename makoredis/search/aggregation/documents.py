@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from functools import partial
-from itertools import chain, repeat
+from itertools import chain, repeat, takewhile
 from math import isnan
 from typing import Final, TypeAlias
 
@@ -13,7 +13,7 @@ from makoredis.base.record import record
 from makoredis.search.aggregation.expressions import Bound
 from makoredis.search.aggregation.packed import PackedColumn
 from makoredis.search.aggregation.steps import Documents, Members, Progress, Row
-from makoredis.search.aggregation.values import MISSING, Value
+from makoredis.search.aggregation.values import MISSING, Value, is_short, long_bytes
 from makoredis.search.aggregation.vectors import numbers_of
 from makoredis.search.arrays import Floats, Places
 
@@ -110,6 +110,13 @@ class Values:
 
 
 Column: TypeAlias = Numbers | Texts | Values
+
+
+def column_bytes(column: Column | None) -> int:
+    """Returns the size of the long texts that a column holds."""
+    if isinstance(column, Texts):
+        return long_bytes(column.texts)
+    return long_bytes(column.content) if isinstance(column, Values) else 0
 
 
 def unpack(packed: Sequence[PackedColumn]) -> Column:
@@ -281,14 +288,17 @@ class Columns(Documents):
     def _results(self, expression: Bound) -> tuple[list[Value], Places] | None:
         """An expression's values, once for those that are alike, and which of these results each document has.
 
-        None: too few are alike, or it fails for some, which may be behind the last one that is read.
+        None: too few are alike, or it fails for some, which may be behind the last one that is read. Or a result is
+        long: those are computed for one row at a time, within that row's limit.
         """
         alike = self._alike([*expression.places.values()])
         if alike is None or 2 * len(alike.starts) > self.count:
             return None
         try:
-            results = [*map(expression.compute, alike.kinds())]
+            results = [*takewhile(is_short, map(expression.compute, alike.kinds()))]
         except ClientError:
+            return None
+        if len(results) < len(alike.starts):
             return None
         codes = np.empty(self.count, np.intp)
         codes[alike.order] = np.repeat(np.arange(len(results)), alike.sizes())

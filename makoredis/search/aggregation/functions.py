@@ -12,10 +12,12 @@ from typing import Final
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.record import record
 from makoredis.search.aggregation.dates import Date, date_of, days_of, format_date, parse_date
-from makoredis.search.aggregation.values import MISSING, UNDEFINED, Value, number_of, plain, text_of
+from makoredis.search.aggregation.values import MISSING, UNDEFINED, Value, long_bytes, number_of, plain, text_of
 
 _MANY: Final = 0xFFFF
 _PARTS_MAX: Final = 1024
+_FORMAT_BYTES_MAX: Final = 32 << 20
+"""One call may name a long value any number of times."""
 """Of a text that is split."""
 _DATE_BYTES_MAX: Final = 1023
 _EARTH_RADIUS_M: Final = 6372797.560856
@@ -122,6 +124,8 @@ def _to_number(value: Value) -> float:
 
 def _format(pattern: Value, *values: Value) -> bytes:
     """`%s` stands for the next value, `%%` for a percent sign."""
+    if long_bytes([*values]) > _FORMAT_BYTES_MAX:
+        raise ClientError(f"The values of format are longer than {_FORMAT_BYTES_MAX >> 20} MiB")
     rest = iter(values)
 
     def show(found: "re.Match[bytes]") -> bytes:

@@ -9,17 +9,17 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import Enum, auto
 from functools import cmp_to_key, partial
 from heapq import nlargest, nsmallest
-from itertools import islice, product
+from itertools import compress, islice, product
 from math import prod
-from operator import itemgetter
+from operator import itemgetter, not_
 from random import Random
 from typing import Any, Final, TypeAlias
 
-from makoredis.base.errors import ClientError, printable
+from makoredis.base.errors import ClientError, ReplyTooLong, printable
 from makoredis.base.record import record
 from makoredis.search.aggregation.expressions import MATCHED_TERMS, Bound, parse, properties
 from makoredis.search.aggregation.reducers import make_reducer
-from makoredis.search.aggregation.values import MISSING, Value, compare_strictly, hashable
+from makoredis.search.aggregation.values import MISSING, Value, compare_strictly, hashable, is_short, long_bytes
 from makoredis.search.definition import Attribute, Definition, Kind
 
 Row: TypeAlias = list[Value]
@@ -123,10 +123,12 @@ class Table:
         sources: by place where the value comes from; None: a step computes it. Behind a GROUPBY all are None.
         read: the places that steps have looked up, until somebody clears it.
         definition: the index whose documents the rows are; None behind a GROUPBY.
+        bytes_max: the client's limit for a reply, which also holds for the computed values of one row.
     """
 
-    def __init__(self, definition: Definition | None = None) -> None:
+    def __init__(self, definition: Definition | None, bytes_max: int) -> None:
         self.definition = definition
+        self.bytes_max = bytes_max
         self.places: dict[bytes, int] = {}
         self.sources: list[Source | None] = []
         self.read: set[int] = set()
@@ -227,7 +229,9 @@ class Apply:
 
         def each(rows: Iterator[Row]) -> Iterator[Row]:
             for row in rows:
-                row[place] = compute(row)
+                row[place] = value = compute(row)
+                if not is_short(value) and long_bytes([*compress(row, map(not_, table.sources))]) > table.bytes_max:
+                    raise ReplyTooLong
                 yield row
 
         def run(rows: Rows, progress: Progress) -> Rows:
@@ -274,7 +278,7 @@ class Group:
     """Name, arguments, and what the result is called."""
 
     def bind(self, table: Table, chance: Random) -> tuple[Table, Run]:
-        grouped, places = Table(), []
+        grouped, places = Table(None, table.bytes_max), []
         for name in self.names:
             places.append(table.need(name, "No such property `{}`"))
             _put_once(grouped, name)

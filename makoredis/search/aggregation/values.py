@@ -18,6 +18,9 @@ MISSING: Final = False
 UNDEFINED: Final = -nan
 """What 0 / 0 is, for one; it is shown with this sign."""
 
+_SHORT_BYTES: Final = 64
+"""Limits do not count so much of each text: it is less than the document's key takes."""
+_COUNTED_BYTES_MIN: Final = 1024
 _WHOLE_MAX: Final = 2.0**63
 _NUMBER: Final = re.compile(
     rb"\s*[+-]?(?:[0-9]+(?:\.[0-9]*)?(?:[eE][+-]?[0-9]+)?|\.[0-9]+(?:[eE][+-]?[0-9]+)?|inf|infinity|nan)", re.IGNORECASE
@@ -134,3 +137,17 @@ def _order(first: Any, second: Any) -> int:
     if type(first) is list:
         return compare(first[0], second[0]) if first and second else len(first) - len(second)
     return 0 if first is None else (first > second) - (first < second)
+
+
+def long_bytes(value: Value) -> int:
+    """Returns the size of the texts in a value, without the first `_SHORT_BYTES` of each."""
+    if type(value) is bytes:
+        return max(0, len(value) - _SHORT_BYTES)
+    if type(value) is JsonValues:
+        return len(value.text)
+    return sum(map(long_bytes, value.values() if type(value) is dict else value)) if type(value) in (list, dict) else 0
+
+
+def is_short(value: Value) -> bool:
+    """Returns whether a computed value is too small to count against a row's limit."""
+    return type(value) is float or long_bytes(value) < _COUNTED_BYTES_MIN

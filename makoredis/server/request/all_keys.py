@@ -217,7 +217,8 @@ class AllKeys:
         self.answer(session, route, argv, reply, max([part.micros for part in parts], default=0))
 
     def _asker(self, session: Session) -> Asker:
-        return Asker(session.protocol, self.clock.now_ms, engine_of(self.node.definitions()).kept)
+        room = self.router.conditions.reply_limit.room_of(session)
+        return Asker(session.protocol, self.clock.now_ms, engine_of(self.node.definitions()).kept, room)
 
     def answer(self, session: Session, route: Route, argv: list[bytes], reply: Any, micros: int) -> None:
         """Sends a reply, or a ClientError. Counts the slowest shard's time: they all work at once."""

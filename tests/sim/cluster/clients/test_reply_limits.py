@@ -1,7 +1,7 @@
 """A reply that would exceed its client's limit is refused before it is built, wherever its commands run."""
 
 import tracemalloc
-from itertools import product
+from itertools import chain, product
 
 import pytest
 
@@ -13,6 +13,7 @@ VALUE = "v" * 20_000
 LIMIT = 200_000
 TIMES = 1000
 """The replies would have 20 MB."""
+HYBRID = "FT.HYBRID documents SEARCH * VSIM @v $v PARAMS 2 v abcd LOAD"
 ERROR = "the reply would be too long"
 
 
@@ -22,6 +23,16 @@ def repeat(*words):
 
 def aliases(path):
     return [word for number in range(TIMES) for word in (path, "AS", f"a{number}")]
+
+
+def aggregate(index, *steps):
+    return [["FT.AGGREGATE", index, "*", *steps]]
+
+
+def applied(expression):
+    """Each step names its result after its number, and may use that of the step before."""
+    steps = [("APPLY", expression.format(f"@a{number}"), "AS", f"a{number + 1}") for number in range(300)]
+    return ["LOAD", "3", "f", "AS", "a0", *chain(*steps)]
 
 
 def block(*commands):
@@ -44,6 +55,12 @@ TOO_LONG = {
     "json.get": [["JSON.GET", "json", "NEWLINE", VALUE, "$.numbers"]],
     "ft.search": [["FT.SEARCH", "hashes", "*", "RETURN", str(3 * TIMES), *aliases("f")]],
     "ft.search of json": [["FT.SEARCH", "documents", "*", "RETURN", str(3 * TIMES), *aliases("$.text")]],
+    "ft.aggregate": aggregate("hashes", "LOAD", str(3 * TIMES), *aliases("f")),
+    "ft.aggregate of json": aggregate("documents", "LOAD", str(3 * TIMES), *aliases("$.text")),
+    "ft.aggregate with a cursor": aggregate("documents", "LOAD", str(3 * TIMES), *aliases("$.text"), "WITHCURSOR"),
+    "ft.aggregate that copies": aggregate("hashes", *applied("upper({})")),
+    "ft.aggregate that doubles": aggregate("hashes", *applied("format('%s%s',{0},{0})")),
+    "ft.hybrid": [[*HYBRID.split(), str(3 * TIMES), *aliases("$.text")]],
     "command docs": [["COMMAND", "DOCS", *repeat("set")]],
     "script": [
         ["EVAL", "local v, t = redis.call('GET', KEYS[1]), {} for i = 1, 1000 do t[i] = v end return t", "1", "a"]
@@ -67,7 +84,8 @@ def world(request, monkeypatch):
         *(f"XADD stream 1-0 f {VALUE}", "XGROUP CREATE stream g 0", "XREADGROUP GROUP g c STREAMS stream >"),
         *(f'JSON.SET json $ {{"text":"{VALUE}","numbers":[{",".join(repeat("1"))}]}}', "SET {a}kept 1"),
     )
-    world.ask(1, "FT.CREATE hashes SCHEMA t TAG", "FT.CREATE documents ON JSON SCHEMA $.t AS t TAG")
+    vector = "$.v AS v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2"
+    world.ask(1, "FT.CREATE hashes SCHEMA t TAG", f"FT.CREATE documents ON JSON SCHEMA $.t AS t TAG {vector}")
     assert [world.ask(1, f"FT.SEARCH {index} * NOCONTENT")[0] for index in ("hashes", "documents")] == [1, 1]
     for node in world.members:
         assert world.ask(node, ["CONFIG", "SET", "client-output-buffer-limit", f"normal {LIMIT} 0 0"]) == "OK"
@@ -115,6 +133,16 @@ def test_a_late_page_of_a_search_is_within_the_limit_although_the_pages_before_i
     world.ask(1, *[f"HSET {{a}}{number} t page f {VALUE}" for number in range(30)])
     for node in world.members:
         assert world.ask(node, "FT.SEARCH hashes @t:{page} RETURN 1 f LIMIT 25 5")[2::2] == [["f", VALUE]] * 5
+
+
+def test_an_aggregation_may_read_more_than_it_may_return(world):
+    world.ask(1, *[f"HSET {{a}}{number} t page f {number}{VALUE} g {VALUE}{number}" for number in range(30)])
+    reducers = "REDUCE COUNT_DISTINCT 1 @f AS fs REDUCE COUNT_DISTINCT 1 @g AS gs"
+    for node in world.members:
+        assert (
+            world.ask(node, f"FT.AGGREGATE hashes @t:{{page}} LOAD 2 f g GROUPBY 0 {reducers}")[1][1::2] == ["30"] * 2
+        )
+        assert ERROR in str(world.ask(node, "FT.AGGREGATE hashes @t:{page} LOAD 2 f g"))
 
 
 def test_a_script_may_read_more_than_it_may_return(world):

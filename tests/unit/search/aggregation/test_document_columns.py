@@ -52,7 +52,7 @@ def some_documents(size: int) -> Columns:
 
 
 def outcome(steps: list, documents: Columns, *, is_by_row: bool) -> tuple[int, str]:
-    table, progress = Table(DEFINITION), Progress()
+    table, progress = Table(DEFINITION, 1 << 30), Progress()
     for name in (b"n", b"m", b"t"):
         table.find(name)
     rows = documents.rows(progress) if is_by_row else documents
