@@ -31,7 +31,7 @@ FILE_KEYS = {
     "consensus": "`raft` elects only an up-to-date replica. `paxos` elects any replica, which then fetches missing "
     "entries.",
     "durability": "When a write reaches the disk: `sync` (before its reply), `interval` (within a second; "
-    "[a cluster of several shards](guarantees.md#durability) syncs each write) or `memory` "
+    "[some clusters](guarantees.md#durability) sync each write) or `memory` "
     "(at `SAVE` and shutdown; single node only).",
     "execution": "When a transaction, on one shard or several, releases its keys: `speculative` before replication, "
     "`synchronous` once its writes are durable.",

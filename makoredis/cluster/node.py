@@ -144,6 +144,7 @@ class Node(Host):
         self._measured = (self.now(), time.process_time())
         self._write_count = 0
         self._unwritten_terms = 0
+        self._syncs_until = 0.0
         self.disk: DiskThread[Written] = _new_disk(store, durability)
         self.disk_fd: int = self.disk.wakeup_fd
         self.outbox = Outbox(settings, self.now, self.disk, {})
@@ -544,9 +545,9 @@ class Node(Host):
             self.identity.tick()
         self._resize()
         if self.durability is Durability.INTERVAL:
-            self._choose_syncs()
+            syncs_all = self._choose_syncs()
             for group in self.shards.groups.values():
-                group.note_synced(self.store.last_number, self.store.synced_number)
+                group.note_synced(self.store.last_number, self.store.synced_number, syncs_all=syncs_all)
         self.shards.tick()
         if not self.catching_up.is_over and self.is_replicated:
             self._catch_up(self.shards)
@@ -571,20 +572,30 @@ class Node(Host):
             if peer in self.inbox.long_work.busy_peers(self.now(), self.settings.tick_seconds):
                 self.note_progress(peer, renews=False)
 
-    def _choose_syncs(self) -> None:
-        must_sync = self.effective_durability() is Durability.SYNC or self._unwritten_terms > 0
+    def _choose_syncs(self) -> bool:
+        """Sets the disk's mode, and returns whether the peers may rely on a sync of every write.
+
+        The syncs go on for an election timeout after that promise ends, so that heartbeats can spread the news.
+        """
+        syncs_all = self.effective_durability() is Durability.SYNC
+        if syncs_all:
+            self._syncs_until = self.now() + self.settings.election_ticks * self.settings.tick_seconds
+        must_sync = self.now() < self._syncs_until or self._unwritten_terms > 0
         self.disk.set_durability(Durability.SYNC if must_sync else Durability.INTERVAL)
+        return syncs_all
 
     def effective_durability(self) -> Durability:
         """Returns `sync` in place of `interval`, if a power cut could cost more than the last second.
 
         Other nodes build on what a group commits. No majority could return it to a group's only voter, and the
-        checkpoint of another shard would keep half of a transaction (docs/adr/0236).
+        checkpoint of another shard would keep half of a transaction. Where memory is limited, writers wait for
+        checkpoints, which in turn wait for a majority's sync (docs/adr/0236).
         """
         is_sole = any(core.state.is_only_voter for core in self.cores().values())
         has_peers = len(self.metadata.core.state.configuration.members()) > 1
         has_shards = len(self.shards.knowledge.shards) > 1
-        is_raised = self.durability is Durability.INTERVAL and has_peers and (is_sole or has_shards)
+        is_limited = self._config.maxmemory_bytes > 0 or self._config.cold_values
+        is_raised = self.durability is Durability.INTERVAL and has_peers and (is_sole or has_shards or is_limited)
         return Durability.SYNC if is_raised else self.durability
 
     def _mark_age_seconds(self) -> float:

@@ -69,7 +69,8 @@ def on_heartbeat(state: RaftState, sender: NodeId, message: Heartbeat) -> None:
         state.supported_index = message.supported
         support.count(state)
     if message.round:
-        state.durable_index = message.durable
+        durable = message.durable  # only up to `commit` is this log known to be the leader's
+        state.durable_index = None if durable is None else min(durable, message.commit)
         state.send(sender, HeartbeatResponse(state.term, message.round, 0, state.synced_index))
 
 

@@ -224,11 +224,11 @@ class Raft:
             quiesce.wake(self.state)
             self.state.become_follower(self.state.term, None)
 
-    def synced(self, index: Index) -> None:
-        """Says up to where a power cut would leave the log, where that is less than was `persisted`."""
+    def synced(self, index: Index | None) -> None:
+        """Says up to where a power cut would leave the log. None: it would leave all that was `persisted`."""
         state = self.state
-        if state.synced_index is None and state.durable_index is None:  # until a leader has said more
-            state.durable_index = Index(0)
+        if index is not None and state.synced_index is None and state.durable_index is None:
+            state.durable_index = Index(0)  # until a leader has said more
         state.synced_index = index
 
     def is_durable(self, index: int) -> bool:

@@ -134,7 +134,7 @@ class Recorder:
         node = self._server.node
         before, self._durability = self._durability, node.effective_durability()
         if self._durability is not before and node.is_replicated:
-            cause = ": the cluster has several shards, or this node is a shard's only voter"
+            cause = ": the cluster has several shards or a memory limit, or this node is a shard's only voter"
             console.log("info", f"the durability is {self._durability.value}{cause * (before is node.durability)}")
 
     def _warn_of_certificates(self, now: float) -> None:

@@ -385,6 +385,41 @@ def test_with_interval_a_checkpoint_has_no_write_that_a_majority_can_lose(rows, 
     _power_cut_behind_a_checkpoint(rows, is_leader)
 
 
+@pytest.mark.parametrize("setting", ["maxmemory 200mb", "cold-values always"])
+def test_with_interval_replicas_with_a_memory_limit_sync_every_write(setting):
+    """Their writers may wait for a checkpoint's rows, so the rows cannot wait a second for the periodic sync."""
+
+    def story(run, *nodes):
+        _lead_all(run, nodes[0])
+        ask(nodes[0], f"CONFIG SET {setting}")
+        run.driver.sleep(2)
+        _stop_periodic_syncs(run, nodes)
+        ask(nodes[0], "SET key kept")
+        assert all(node.process.node.metadata.core.is_durable(10**9) for node in nodes), "rows would wait"
+        for node in nodes:
+            node.kill()
+            node.cut_power(SimpleNamespace(choice=max, randint=max))
+        for node in nodes:
+            node.start()
+        assert run.insist(lambda: [ask(nodes[0], "GET key")], "a read works") == [b"kept"]
+
+    tell("lists,nodes=3,durability=interval,prefer_spread_leaders=False", story)
+
+
+def test_with_interval_the_end_of_a_memory_limit_is_announced_before_syncs_end():
+    def story(run, *nodes):
+        ask(nodes[0], "CONFIG SET maxmemory 200mb")
+        run.driver.sleep(2)
+        ask(nodes[0], "CONFIG SET maxmemory 0")
+        for _ in range(300):
+            run.driver.sleep(0.01)
+            is_relaxed = not all(node.process.node.disk._is_synced for node in nodes)
+            assert not (is_relaxed and any(node.process.node.metadata.core.is_durable(10**9) for node in nodes))
+        assert is_relaxed
+
+    tell("lists,nodes=3,durability=interval", story)
+
+
 def test_mutation_checkpoint_before_sync_is_noticed(monkeypatch):
     monkeypatch.setattr(Raft, "is_durable", lambda *_: True)
     with pytest.raises(AssertionError, match="replicas differ"):

@@ -5,7 +5,6 @@ Until everything up to the highest of them is chosen and decided, something in a
 that is called the watermark; a shard that is down delays it by seconds only (`makoredis.txn.replica.stragglers`). If a
 leader takes something back, or a leadership begins or ends meanwhile, it begins anew. With `durability: interval`, the
 watermark includes that a majority has synced those entries: a row cannot be taken back when its entry is overwritten.
-Left out: that wait under `maxmemory` or with cold values, which needs a way to ask the other replicas for a sync.
 
 * A *full* checkpoint writes all keys as a new state beside the one before. The last batch, which makes it valid, waits
   for the watermark. It is a shard's first one, the one after a full one that was given up, and when more keys have
@@ -65,6 +64,8 @@ RESTATED_FACTOR = 4
 CHANGED_KEYS_MAX = 300_000
 """More changed keys begin a checkpoint, however short the log is. The tables of their names grow and are freed in one
 step each, and a slot migration deletes millions of keys with little log."""
+PURGE_SECONDS = 3600.0
+"""A checkpoint keeps a deleted or overwritten value for about this long at most."""
 DEAD_BYTES_MIN = 4 << 20
 """A start has the ranges of abandoned states compacted if they take more."""
 COMMITTED_BYTES = 380
@@ -95,6 +96,7 @@ class ShardCheckpointer:
         """Whether the disk is short of space, but has room to rewrite all blocks. The reclaimer sets it."""
         self._purges = self._was_purging = False
         """Whether the next checkpoint, and the last one that began, rewrites every block with an outdated value."""
+        self._purge_due = monotonic() + PURGE_SECONDS
         self._dictionaries_seen: tuple[set[int], int, int] | None = None
         self._has_retired = False
         """The dictionaries in use, `count` and `saved_index` at the last look, and whether the disk had another one."""
@@ -156,9 +158,18 @@ class ShardCheckpointer:
 
     def _has_leftovers(self) -> bool:
         """Returns whether a checkpoint has something to remove from the disk, even if it gets no new entry."""
-        runs = (run for each in self.table.runs.values() for run in each.runs)
-        is_worn = self._purges and any(run.is_worn(0, ANY_SHARE) for run in runs)
+        is_worn = self._purges and self._has_outdated_values()
         return not self.replica.is_volatile and (is_worn or self._has_retired_dictionary())
+
+    def _has_outdated_values(self) -> bool:
+        return any(run.is_worn(0, ANY_SHARE) for each in self.table.runs.values() for run in each.runs)
+
+    def _purge_if_due(self) -> None:
+        """Limits how long a deleted value stays in a checkpoint of a shard with few writes."""
+        if (now := monotonic()) >= self._purge_due:
+            self._purge_due = now + PURGE_SECONDS
+            if self.saved_index and not self.replica.is_volatile and (self.changes() or self._has_outdated_values()):
+                self.request_purge()
 
     def request_rewrite(self) -> None:
         """Requests a full checkpoint in place of damaged rows, if every value is in memory."""
@@ -273,6 +284,7 @@ class ShardCheckpointer:
             self.abandon()
             self._purges |= self._was_purging
         if not self.is_running:
+            self._purge_if_due()
             self.pages.collect()
             if local.space.config.cold_values and not self.is_requested and self.has_values_in_blocks():
                 self._request_with_entry()
@@ -485,10 +497,6 @@ class ShardCheckpointer:
             return False
         if not is_settled(capture.rows_ts, local.ts, local.complete_to, self.replica.snapshot.knowledge):
             return False
-        if len(self.replica.snapshot.knowledge.shards) > 1:  # their replicas sync every write (docs/adr/0236)
-            return True
-        if local.space.config.maxmemory_bytes or local.space.config.cold_values:
-            return True  # writers may wait for these rows, and one buffer for each second's sync would starve them
         if capture.shown[0] != capture.rows_ts:
             capture.shown = capture.rows_ts, replica_of(local).index
         return self.replica.core.is_durable(capture.shown[1])

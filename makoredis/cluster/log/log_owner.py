@@ -106,6 +106,8 @@ class LogOwner:
         """Batches with entries that are not on the disk yet."""
         self.synced = SyncedIndex()
         """Where writes are not synced at once."""
+        self._unsynced_until = 0
+        """The last entry that may have been acknowledged without a sync."""
         self.log_size = LogSize()
         """Of what the last checkpoint does not hold."""
         self.gathering = Gathering()
@@ -149,11 +151,18 @@ class LogOwner:
         if messages:
             self.send(self.shard, messages)
 
-    def note_synced(self, last_number: int, synced_number: int) -> None:
-        """Looks how much of the log is safe, by the numbers of the store's last batch and the last one synced."""
+    def note_synced(self, last_number: int, synced_number: int, *, syncs_all: bool) -> None:
+        """Looks how much of the log is safe, by the numbers of the store's last batch and the last one synced.
+
+        Args:
+            syncs_all: whether the node syncs every write at present, in spite of `durability: interval`.
+        """
         status = self.core.status()
         self.synced.look(min(status.persisted_index, status.commit_index), last_number, synced_number)
-        self.core.synced(Index(self.synced.index))
+        if not syncs_all:
+            self._unsynced_until = self.core.state.log.last_index
+        is_whole = syncs_all and self.synced.index >= self._unsynced_until
+        self.core.synced(None if is_whole else Index(self.synced.index))
 
     def commit_ops(self, commit: Index) -> Ops:
         """Returns the write of a commit index, with the term and the vote that the disk was given last."""

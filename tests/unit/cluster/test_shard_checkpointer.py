@@ -71,7 +71,9 @@ class World:
                 terms=SimpleNamespace(term_at=lambda index: Term(1)), truncate_prefix_ops=lambda index: iter(())
             ),
             core=SimpleNamespace(
-                configuration_at=lambda index: Configuration(voters=(NodeId(1),)), checkpointed=lambda index: None
+                configuration_at=lambda index: Configuration(voters=(NodeId(1),)),
+                checkpointed=lambda index: None,
+                is_durable=lambda index: True,
             ),
         )
         self.checkpointer = ShardCheckpointer(self.driver, FakeStore(self.engine), self.table)  # type: ignore[arg-type]

@@ -8,6 +8,7 @@ from random import Random
 import pytest
 import zstandard
 
+from makoredis.base.uptime import monotonic
 from makoredis.data import blocks
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
@@ -237,13 +238,22 @@ def test_a_dictionary_of_0_10_leaves_memory_and_the_disk_without_any_write(monke
     assert content(world.local.space.by_id[0]) == before
 
 
-def test_a_purge_rewrites_the_block_of_a_single_deleted_key(whole_blocks):
+@pytest.mark.parametrize("cause", ["a request", "an hour", "an hour without a checkpoint"])
+def test_a_purge_rewrites_the_block_of_a_single_deleted_key(monkeypatch, whole_blocks, cause):
     def names():
         return {key for row in stored(world) if row[5] == BLOCK for key in blocks.decode(row[6]).keys}
 
-    world = settled(settled(World(), *paged.sessions(60)), "DEL session7")
-    assert b"session7" in names(), "an ordinary checkpoint only writes a tombstone"
-    world.checkpointer.request_purge()
+    world = settled(World(), *paged.sessions(60))
+    if cause == "an hour without a checkpoint":
+        world.do("DEL session7")
+        world.release()
+    else:
+        settled(world, "DEL session7")
+    assert not run_checkpoints(world) and b"session7" in names(), "an ordinary checkpoint only writes a tombstone"
+    if cause == "a request":
+        world.checkpointer.request_purge()
+    else:
+        monkeypatch.setattr("makoredis.cluster.checkpoints.checkpointer.monotonic", lambda: monotonic() + 3601)
     assert not run_checkpoints(world) and len(names()) == 59 and b"session7" not in names()
     world.twin()
 
