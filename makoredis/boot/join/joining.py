@@ -12,7 +12,7 @@ import argparse
 import secrets
 import time
 from collections.abc import Sequence
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -53,6 +53,7 @@ from makoredis.cluster.net.names import wait_for_own_name
 from makoredis.cluster.topology.joining import Offer, Request, Roster, proof
 from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
+from makoredis.server.net.listeners import open_listeners
 from makoredis.server.net.peer_guard import exposure
 from makoredis.server.users.node_login import finder_password
 from makoredis.storage.directory import DataDirectory, read_identity, worker_directories
@@ -252,7 +253,7 @@ class Joiner:
             roster = ask_roster(wire)
             member = self._member(offer, roster, wire.local_host(), address[0])
             _check_level(wire, address)
-            self._check_peer_port(member)
+            self._check_ports(member)
             if self._sets_aside:
                 status = partial(ask_facts, wire, b"MAKO", b"STATUS")
                 give_up(self._directory, self._former_nodes(member, roster), status)
@@ -311,18 +312,30 @@ class Joiner:
         host = offer.host if is_loopback(local_host) and offer.host else local_host
         return host if not self._has_bind or has_wildcard(hosts) or host in hosts else hosts[-1]
 
-    def _check_peer_port(self, member: Member) -> None:
+    def _check_ports(self, member: Member) -> None:
+        """Listens on all the ports that `holding_ports` has left closed, at once. Raises: ConfigError."""
         host = listen_host(member, self._config) if self._has_bind else member.host
         secret = member.secret or self._config.table["masterauth"]
         if reason := exposure((host, member.peer_port), secret.encode(errors="replace"), self._config.table):
             raise ConfigError(f"--join: {reason}")
         wait_for_own_name(host, lambda text: console.log("warning", text))
-        check_free(host, member.peer_port, "for other nodes", "; pass --peer-port N")
+        table = self._config.table
+        with ExitStack() as held:
+            for name in ("sentinel-port", "sentinel-tls-port", "http-port"):
+                port = table.integer(name)
+                try:
+                    for listener in open_listeners(table["bind"].split(), port, 1) if port else ():
+                        held.enter_context(listener)
+                except OSError as error:
+                    cause = f"cannot listen on {table['bind']} port {port}: {error.strerror}"
+                    raise ConfigError(f"{cause}; stop the program that has it, or change {name}") from None
+            check_free(host, member.peer_port, "for other nodes", "; pass --peer-port N")
 
     def _found(self, host: str, voters: int) -> Member:
         """Founds a cluster for this many waiting nodes, of which this one is at `host`."""
         member = founder(self._file, self._node, host, peer_port_of(self._node, self._config))
         member.first_voters = voters
+        self._check_ports(member)
         with closing(DataDirectory(self._directory)):
             record_founder(self._directory, member)
         console.log("info", "no other node has data either: this one founds the cluster")
