@@ -113,6 +113,10 @@ class Cause(Enum):
         "Shards have fewer replicas than they should.",
         "Add a node on another machine, or lower the factor with `makoctl set replication_factor N`.",
     )
+    MISSING_PORT = (
+        "While such a node leads, Sentinel clients that check the master's role cannot connect.",
+        "Give all nodes the same kinds of client ports, or close the Sentinel ports of that kind.",
+    )
     NO_ARCHIVE = (
         "Nothing can be restored if data is deleted, or the cluster is lost.",
         "Wait for the first full backup, or read the archiver's log. To do without, set archive-expected to no.",

@@ -28,6 +28,7 @@ from makoredis.server.info.versions import Versions
 from makoredis.server.lookup.routes import FLUSHES
 from makoredis.server.server import Server
 from makoredis.server.state.takeovers import problem_of
+from makoredis.server.state.topology import without_port
 from makoredis.storage.layout import shard_range
 from makoredis.txn.shard.slot_migration import runs_left
 from makoredis.version import VERSION
@@ -146,7 +147,18 @@ def layout(server: Server) -> Layout:
         awaiting=[*node.membership.awaiting],
         stalled_archives=server.archives.stalled(),
         lacks_archive=server.config.table["archive-expected"] == "yes" and not server.archives.can_restore(),
+        missing_ports=_missing_ports(server, {member.id for member in members if not member.labels.is_observer}),
     )
+
+
+def _missing_ports(server: Server, voters: set[int]) -> dict[str, list[int]]:
+    node, missing = server.node, {}
+    for name, has_tls in (("port", False), ("tls-port", True)):
+        if node.is_replicated and node.sentinel_addresses(has_tls=has_tls):
+            missing[name] = sorted(
+                voters.intersection(without_port(node, has_tls=has_tls)) - {*node.settings.witnesses}
+            )
+    return {name: ids for name, ids in missing.items() if ids}
 
 
 def node_state(server: Server, memory_bytes: int, watermark_lag_us: int, vitals: Vitals) -> NodeState:

@@ -97,6 +97,8 @@ class Layout:
     """By an archive's id, the seconds for which it has not advanced."""
     lacks_archive: bool = False
     """The cluster was set up with an archive, and none can restore."""
+    missing_ports: dict[str, list[int]] = field(default_factory=dict)
+    """By `port` and `tls-port`, the nodes that may lead and lack it, although Sentinel ports serve its clients."""
     scripts: dict[int, RunsScript] = field(default_factory=dict)
     """By node, the script that keeps it busy."""
     working: set[int] = field(default_factory=set)
@@ -344,6 +346,8 @@ def _defects(layout: Layout, nodes: list[Facts], shards: list[Facts], states: St
     if ids := [shard["id"] for shard in shards if shard["health"] == "under-replicated"]:
         yield Cause.UNDER_REPLICATED, f"{shard_names(ids)} {'is' if len(ids) == 1 else 'are'} under-replicated"
     yield from _lack_of_machines(layout, nodes)
+    for name, ids in layout.missing_ports.items():
+        yield Cause.MISSING_PORT, f"Sentinel clients need a {name}, which is closed on {_names('node', ids)}"
     if layout.lacks_archive:
         yield Cause.NO_ARCHIVE, "an archive is expected, and none has a restorable moment yet"
     for archive, seconds in sorted(layout.stalled_archives.items()):

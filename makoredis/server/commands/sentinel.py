@@ -26,6 +26,7 @@ from makoredis.server.state.topology import (
     applied_index,
     named_master,
     node_name,
+    sentinel_places,
     shown_replicas,
     shown_shard,
     shows_cluster,
@@ -166,7 +167,7 @@ def _nodes(server: "Server", session: Session) -> tuple[NodeId | None, dict[Node
     """Who leads, if anybody is known to, and where clients like this one reach each node."""
     me, is_standby = server.node.settings.id, server.standby.mark is not None
     if shows_cluster(server.node, server.config):
-        addresses = server.node.client_addresses(has_tls=session.has_tls)
+        addresses = sentinel_places(server.node, has_tls=session.has_tls)
         leader = named_master(server.node)
         return leader if leader in addresses and not is_standby else None, addresses
     host, _, port = session.laddress.rpartition(":")  # which is how this client reaches it, unless there is NAT

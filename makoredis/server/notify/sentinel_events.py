@@ -6,7 +6,7 @@ from typing import NamedTuple
 from makoredis.base.ids import NodeId
 from makoredis.cluster.node import Node
 from makoredis.server.config.config import Config
-from makoredis.server.state.topology import alive_nodes, named_master, node_name, shown_replicas
+from makoredis.server.state.topology import alive_nodes, named_master, node_name, sentinel_places, shown_replicas
 
 EVENTS = frozenset((b"+sdown", b"-sdown", b"+odown", b"-odown", b"+slave", b"+sentinel"))
 
@@ -42,7 +42,7 @@ class SentinelEvents:
             self._seen = {}
             return
         for has_tls in (False, True):
-            addresses = self._node.client_addresses(has_tls=has_tls)
+            addresses = sentinel_places(self._node, has_tls=has_tls)
             if master not in addresses:
                 continue
             now = self._instances(master, addresses, has_tls=has_tls)

@@ -6,7 +6,7 @@ from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.notify.sentinel_channels import SentinelChannels
 from makoredis.server.notify.sentinel_events import EVENTS, SentinelEvents, master_name
-from makoredis.server.state.topology import ConfigEpoch, alive_nodes, named_master, shows_cluster
+from makoredis.server.state.topology import ConfigEpoch, alive_nodes, named_master, sentinel_places, shows_cluster
 
 CHANNEL = b"+switch-master"
 
@@ -54,7 +54,7 @@ class Switches:
         if master is None or master == self._master:
             return
         for has_tls in (False, True):
-            addresses = self.node.client_addresses(has_tls=has_tls)
+            addresses = sentinel_places(self.node, has_tls=has_tls)
             if master not in addresses:
                 continue
             if self._master is not None and (old := addresses.get(self._master) or self._addresses.get(has_tls)):

@@ -74,6 +74,33 @@ def named_master(node: Node) -> NodeId | None:
     return min(reachable or leaders, default=None)
 
 
+def without_port(node: Node, *, has_tls: bool) -> set[NodeId]:
+    """Returns the members that listen only for clients of the other kind."""
+    lacking: set[NodeId] = set()
+    for member in node.client_addresses():
+        hello = None if node.transport is None else node.transport.callers.hellos.get(member)
+        if hello is not None and (hello.client_port or hello.client_tls_port):
+            port = hello.client_tls_port if has_tls else hello.client_port
+        else:
+            port = node.settings.tls_ports.get(member, 0) if has_tls else node.settings.clients[member][1]
+        if not port:
+            lacking.add(member)
+    return lacking
+
+
+def sentinel_places(node: Node, *, has_tls: bool) -> dict[NodeId, tuple[str, int]]:
+    """Returns the addresses that a Sentinel names to one kind of client, which are never ports of the other kind.
+
+    A master without such a port is named at the address of a live node, which forwards to it.
+    """
+    lacking, addresses = without_port(node, has_tls=has_tls), node.client_addresses(has_tls=has_tls)
+    places = {member: address for member, address in addresses.items() if member not in lacking}
+    master = named_master(node)
+    if master is not None and master in lacking and (able := alive_nodes(node).intersection(places)):
+        places[master] = places[min(able)]
+    return places
+
+
 def _is_linked(node: Node, peer: NodeId) -> bool:
     """Returns whether the connections to and from a peer are open.
 
