@@ -237,7 +237,8 @@ _OPTIONAL_TEXTS = (*_LABELS, "preferred_leader", "previous_dir", "announce_host"
 _WILDCARDS = ("0.0.0.0", "::")
 SECRET_PARAMETERS = ("requirepass", "masterauth", "sentinel-pass", "tls-key-file-pass", "tls-client-key-file-pass")
 OWN_KEYS = {"bind": "nodes.NAME.host", "port": "nodes.NAME.port", "dir": "nodes.NAME.dir", "durability": "durability"}
-"""Parameters that the file says elsewhere: under `parameters` they would have no effect."""
+"""Parameters that the file says elsewhere: under `parameters` they would have no effect. The only node of a file
+may leave `port` to them, by `port: 0`."""
 _NAME = re.compile(r"[A-Za-z0-9_.-]{1,64}\Z")
 
 
@@ -269,6 +270,10 @@ def load_config(path: Path) -> FileConfig:
             config.parameters = {name: _parameter(path, name, each) for name, each in typed_parameters(path, value)}
         else:
             setattr(config, key, _checked(path, key, value))
+    if "port" in config.parameters:  # there, CONFIG REWRITE can change it
+        if len(config.nodes) != 1 or config.nodes[0].port:
+            raise _no_parameter(path, "port")
+        config.nodes[0].port = _checked(path, "parameters.port", config.parameters["port"])
     _check_whole(config)
     return config
 
@@ -384,8 +389,8 @@ def typed_parameters(path: Path, raw: object) -> Iterator[tuple[str, object]]:
     if not isinstance(raw, Mapping | Null):
         raise ConfigError(f"{path}: parameters: must map names to values")
     for name, value in _entries(path, "parameters.", raw, None):
-        if name in OWN_KEYS:
-            raise ConfigError(f"{path}: parameters.{name}: has no effect there; set '{OWN_KEYS[name]}' instead")
+        if name in OWN_KEYS and name != "port":
+            raise _no_parameter(path, name)
         if not isinstance(value, Null):
             yield name, value
         elif name not in SECRET_PARAMETERS:
@@ -394,6 +399,10 @@ def typed_parameters(path: Path, raw: object) -> Iterator[tuple[str, object]]:
             raise ConfigError(f"{path}: parameters.{name}: YAML drops a value that begins with '#' or '&'; quote it")
         else:
             yield name, str(value)
+
+
+def _no_parameter(path: Path, name: str) -> ConfigError:
+    return ConfigError(f"{path}: parameters.{name}: has no effect there; set '{OWN_KEYS[name]}' instead")
 
 
 def _parameter(path: Path, name: str, value: object) -> str:

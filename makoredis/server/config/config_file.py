@@ -88,14 +88,15 @@ def rewrite(file: str, table: ParameterTable, node: str = "", at_start: Mapping[
     typed = typed_parameters(path, read_document(path).get("parameters", {}))
     changed = {_canonical(name): value for name, value in typed}
     config, in_file = load_config(path), ParameterTable()
-    names = sorted({*WRITTEN} - {*OWN_KEYS} - _of_entry(config, node, table, at_start or table.values))
+    own_keys = OWN_KEYS.keys() - config.parameters.keys()
+    names = sorted({*WRITTEN} - own_keys - _of_entry(config, node, table, at_start or table.values))
     for name, value in understood(config).items():
         with suppress(KeyError, BadValue):  # edited since the start: it stays for the next start to refuse
             in_file.set_at_start(name, value)
     for name in names:
         if table[name] != in_file[name]:
             changed[name] = table[name]
-            if table[name] == PARAMETERS[name].default:
+            if table[name] == PARAMETERS[name].default and name not in OWN_KEYS:
                 del changed[name]
     kept = _PARAMETERS.sub("", text)
     block = yaml.safe_dump({"parameters": changed}, sort_keys=True) if changed else ""
@@ -108,6 +109,8 @@ def _of_entry(config: FileConfig, node: str, table: ParameterTable, at_start: Ma
     entry = next((each for each in config.nodes if each.name == node), NodeConfig(node, 1))
     is_shared = len(config.nodes) > 1
     keys = {name: key for name, key in _ENTRY_KEYS.items() if is_shared or name in OWN_KEYS or getattr(entry, key)}
+    if "port" in config.parameters:
+        del keys["port"]
     for name, key in keys.items():
         if table[name] not in (at_start[name], str(getattr(entry, key))):
             raise ConfigError(f"{name} has a key of its own; first set 'nodes.{node}.{key}: {table[name]}' there")

@@ -77,6 +77,16 @@ def test_a_port_is_taken_once_the_nodes_entry_has_it(command):  # noqa: F811
         rewrite(config)
 
 
+def test_the_only_node_of_a_file_may_leave_its_port_to_the_parameters(command):  # noqa: F811
+    config = command.config("nodes:\n  n1: {port: 0}\nparameters: {port: 7000}\n", "--node", "n1")
+    assert config.table["port"] == "7000"
+    for port in ("6380", "0", "7001"):
+        config.table.set_at_start("port", port)
+        rewrite(config)
+        config = command.config(Path("m.yml").read_text(), "--node", "n1")
+        assert config.table["port"] == port
+
+
 def test_a_rewrite_never_asks_for_interval_beside_peers(command):  # noqa: F811
     config = command.config('appendonly yes\nsave ""\n', name="redis.conf")
     config.table.set_at_start("appendonly", "no")
