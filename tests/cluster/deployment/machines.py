@@ -20,7 +20,8 @@ from tests.cluster.processes import ROOT, WAIT_SECONDS, wait_for
 
 UID = 64_123
 _PYTHON = f"PYTHONPATH={ROOT}:{sysconfig.get_path('platlib')} exec {Path(sys.executable).resolve()}"
-"""A virtual environment may link to its interpreter through a home directory, which the units' users cannot enter."""
+"""A virtual environment may link to its interpreter through a home directory, which the units' users cannot enter, or
+through /usr/local/bin, which each machine replaces."""
 _RESTRICTIONS = {"NoNewPrivileges": "yes", "PrivateTmp": "yes", "ProtectHome": "yes", "ProtectSystem": "strict"}
 _PLAYED = {"ExecStart", "User", "EnvironmentFile", "LoadCredential", "StateDirectory", "WorkingDirectory"}
 _HARMLESS = re.compile(r"Type|Timeout\w+|Restart\w*|LimitNOFILE|StateDirectoryMode|ReadWritePaths")
@@ -58,6 +59,7 @@ class Machine:
         shutil.copy("/etc/ld.so.cache", etc)
         for program, function in (("makoredis", "main"), ("makoctl", "makoctl")):
             _script(programs / program, f'{_PYTHON} -c "from makoredis.__main__ import *; exit({function}())" "$@"')
+        _script(programs / "python", f'{_PYTHON} "$@"')
         _script(programs / "systemctl", _SYSTEMCTL)
         _script(programs / "ssh", f'[ "$1" = -- ]\nexec "{folder}/${{2#*@}}/enter" sh -c "$3"')
         binds = "; ".join(f"mount --bind {self.root}/{each} /{each}" for each in ("etc", "var/lib", "usr/local/bin"))

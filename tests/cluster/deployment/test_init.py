@@ -4,7 +4,6 @@ import json
 import re
 import shlex
 import shutil
-import sys
 import time
 
 import pytest
@@ -32,7 +31,7 @@ def machines(tmp_path):
         with Network(4) as network:
             made = machines_of(network, tmp_path, "abcd")
             as_user = ("setpriv", "--reuid", UID, "--regid", UID, "--clear-groups")
-            if (done := made["a"].run(*as_user, sys.executable, "-c", f"open('{ROOT}/setup.py')")).returncode:
+            if (done := made["a"].run(*as_user, "python", "-c", f"open('{ROOT}/setup.py')")).returncode:
                 pytest.skip(f"needs mount namespaces, and sources that other users can read: {done.stderr}")
             try:
                 yield made
@@ -80,7 +79,7 @@ class Operator:
 
     def order(self, hosts, authority=f"{FOLDER}/operator/ca.crt"):
         """Returns what an application prints that finds its master by Sentinel, and checks host names."""
-        done = self.own.run(sys.executable, "-c", APPLICATION, authority, hosts)
+        done = self.own.run("python", "-c", APPLICATION, authority, hosts)
         return done.stdout.strip() or done.stderr
 
 
@@ -191,4 +190,4 @@ def _check_the_list(operator, status):
     assert operator.machines["c"].path("/var/lib/makoredis-archive").stat().st_uid not in (0, UID)
     (group,) = json.loads(operator.own.path(f"{FOLDER}/operator/targets.json").read_text())
     scrape = "import sys, urllib.request as u; [print(u.urlopen(f'http://{t}/metrics').read()) for t in sys.argv[1:]]"
-    assert operator.own.run(sys.executable, "-c", scrape, *group["targets"]).stdout.count('verdict="healthy"} 1') == 3
+    assert operator.own.run("python", "-c", scrape, *group["targets"]).stdout.count('verdict="healthy"} 1') == 3

@@ -6,7 +6,6 @@ The package runs the present sources. MAKOREDIS_PACKAGE names a real one to take
 import os
 import shutil
 import subprocess
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -90,7 +89,7 @@ def test_an_upgrade_rolls_back_a_bad_package_and_continues_after_a_kill(machines
     ids = {node["client_address"][0]: node["id"] for node in operator.ctl("status")["nodes"]}
     operator.ctl(f"transfer {ids['a']} --shard all")
 
-    with systemd(machines), start(operator, sys.executable, "-c", LOAD) as load:
+    with systemd(machines), start(operator, "python", "-c", LOAD) as load:
         try:
             assert "b, which runs its old one again" in operator.run(f"makoredis restart --package {bad}", 1)
             assert set(versions(operator).values()) == {PREVIOUS_VERSION}
