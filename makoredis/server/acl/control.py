@@ -254,10 +254,14 @@ class AccessControl:
         return sock.family != socket.AF_UNIX and is_own_user(sock)
 
     def is_stranger(self, session: Client) -> bool:
-        """Returns whether a session is admitted only because this restarted node knows of no password yet."""
-        if self.early_logins is None or session.user is self._node_user:
+        """Returns whether a session is admitted only because this node, restarted or behind, knows of no password."""
+        if session.user is self._node_user:
             return False
-        return not (self.has_early_password(session) or self._is_owner(session))
+        if self.early_logins is None:
+            lacks_password = self.node.shards.authority.is_behind() and session.user.needs_no_password
+        else:
+            lacks_password = not self.has_early_password(session)
+        return lacks_password and not self._is_owner(session)
 
     def log_in(self, session: Client, name: bytes, password: bytes) -> None:
         """Makes a session that user's. Raises: ClientError WRONGPASS, which is noted in the log."""

@@ -88,7 +88,7 @@ def mako_recover(server: "Server", session: Session, step: bytes, *words: bytes)
         raise ClientError("ERR this is a standalone node")
     if server.acl.is_stranger(session):
         raise ClientError(
-            "NOPERM the cluster may have got a password while this node was down; log in as the user `masterauth`, "
+            "NOPERM the cluster may have got a password that this node has missed; log in as the user `masterauth`, "
             "with the secret as password. Without a secret, run this on the node's machine as its system user"
         )
     if step == b"STATE":

@@ -297,6 +297,19 @@ def test_a_restarted_node_without_a_password_is_recovered_only_with_the_secret()
     assert not world.node(3).node.identity.lost()
 
 
+def test_a_running_node_that_has_heard_of_a_change_that_it_lacks_is_recovered_only_with_the_secret():
+    world = World()
+    third = world.node(3)
+    assert world.ask(3, "CONFIG SET masterauth secret") == "OK"
+    world.isolate(third)
+    world.run(5000)
+    assert answer(world, 3, "MAKO RECOVER STATE")[0].startswith("[3,")
+    authority = third.node.shards.authority
+    authority.raise_floor(authority.known + 1)  # as a shard's log does, which may outrun the metadata group's
+    assert answer(world, 3, "MAKO RECOVER STATE")[0].startswith("NOPERM")
+    assert answer(world, 3, "AUTH masterauth secret", "MAKO RECOVER STATE")[1].startswith("[3,")
+
+
 def test_a_majority_goes_on_when_a_cut_off_node_was_recovered():
     world = World()
     third = world.node(3)
