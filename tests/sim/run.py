@@ -115,6 +115,7 @@ PRESETS = {
     "cold": f"{_PLACED},crowd,cold-values=always",
     "cold-foretold": "cold-values=always",
     "evicting": f"chase=|3,maxmemory={STARTUP_BYTES + 30_000},maxmemory-policy,long-values,deadlines,-repeats",
+    "logins": "nodes=3|3|4,logins,change-login,edit-login,add,join,replace,empty-disk",
     "standby": "standby,chase=|3,-long-faults",
     "tour": f"{_STRICT},{_CALM},{','.join(SECTIONS)},several-databases,-tags,nodes=|3,shards=|3|3|3,tour,{_COPIES}",
 }

@@ -42,8 +42,10 @@ class Connection:
             self.socket = node.connect(PATIENCE_SECONDS)
         except OSError:
             self.socket = None
-        self._is_greeting = node.redirects
-        self.send(["MAKO RESTORE"] * node.redirects)  # it exempts the test's own clients, but not the tools
+        greetings = [f"AUTH {name} {password}" for name, password in getattr(node, "logins", ())]
+        greetings += ["MAKO RESTORE"] * node.redirects  # it exempts the test's own clients, but not the tools
+        self._greeting_count = len(greetings)
+        self.send(greetings)
 
     def __repr__(self):
         return f"node {self.node.id}"
@@ -82,10 +84,10 @@ class Connection:
 
         Raises: Unavailable if the connection is lost.
         """
-        if self._is_greeting:
+        while self._greeting_count:
             if (refusal := self._next_reply(seconds)) is ...:
                 return ...
-            self._is_greeting = False
+            self._greeting_count -= 1
             if isinstance(refusal, Error):
                 self.close()
                 raise Unavailable(f"{self}: {refusal.text}")

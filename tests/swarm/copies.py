@@ -17,6 +17,7 @@ from makoredis.storage.directory import read_identity
 from tests.swarm.connection import Connection, ask, read_all
 from tests.swarm.contents import CATALOG, Contents, short
 from tests.swarm.events import Events, When
+from tests.swarm.logins import OPERATOR
 from tests.swarm.model import Model
 from tests.swarm.replies import Error
 
@@ -247,6 +248,8 @@ def archive(run, rng):
             driver.sleep(margin)
         now = driver.now()
         service.await_(lambda now=now: any(end >= now for _, end in periods()), "the archive reaches the present")
+        if run.logins:
+            run.logins.check_copy("the archive", "--at", "latest", place)
         if known := [(max(0, first), min(last, now)) for first, last in periods() if first < now and last > 0]:
             first, last = rng.choice(known)
             writes = [each.since for versions in run.history.versions.values() for each in versions]
@@ -377,7 +380,8 @@ def standby(run, rng):
     """At the last rest the standby takes over, by a switch there and back or by a promotion."""
     site = run.open_standby(run.plan.of_standby())
     other = site.any_node(rng)
-    words = other.address()
+    login = ["--source-user", OPERATOR[0], "--users"] * bool(run.logins)
+    words = [*other.address(), *login]
     service = _Service(run, rng, "makoredis", lambda node: ["follow", f"127.0.0.1:{node.port}", *words])
     if "standby-faults" in run.plan:
         _disturb(site, rng, has_begun=lambda: service.tool)
@@ -392,6 +396,8 @@ def standby(run, rng):
             _catch_up(run, rng, service, other, "a standby is copied again")
             continue
         site.await_late_writes()
+        if run.logins:
+            run.logins.check_site(site, "a standby's node")
         run.check_present("a standby", site.insist(lambda: read_all(other, run.model.start_ms), "it is read"))
         if run.is_last_rest:
             break
@@ -400,7 +406,8 @@ def standby(run, rng):
     service.close()
     steps = [(other, ["promote-standby", "--force"])]
     if rng.random() < 0.5:
-        steps = [(to, ["switchover", "--from", f"127.0.0.1:{of.port}"]) for to, of in ((other, node), (node, other))]
+        ways = ((other, node), (node, other))
+        steps = [(to, ["switchover", "--from", f"127.0.0.1:{of.port}", *login]) for to, of in ways]
     for at, words in steps:
         if "standby-faults" in run.plan and len(steps) > 1:
             _disturb(rng.choice((run, site)), rng)

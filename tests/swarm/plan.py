@@ -15,12 +15,13 @@ from tests.swarm.crowd import MANNERS
 from tests.swarm.events import When
 from tests.swarm.faults import FAULTS
 from tests.swarm.forced import FORCED
+from tests.swarm.logins import LOGINS
 from tests.swarm.placement import PLACEMENT
 from tests.swarm.recovery import RECOVERY
 from tests.swarm.settings import FILE_KEYS, LIMITS, MUTABLE, SETTINGS
 
 CORE = ("strings", "lists", "hashes", "sets", "sorted-sets", "streams")
-EVENTS = ACTIONS | COPIES | FAULTS | PLACEMENT | RECOVERY
+EVENTS = ACTIONS | COPIES | FAULTS | LOGINS | PLACEMENT | RECOVERY
 CHANCES = {
     **{name: 0.35 if name in CORE else 0.2 if name in TYPED else 0.55 for name in SECTIONS},
     **SHAPES,
@@ -63,6 +64,7 @@ CONDITIONS = [
     "crowd",
     "nodes",
     "listeners",
+    "logins",
 ]
 """These rows decide whether others are possible."""
 
@@ -108,7 +110,7 @@ class Plan:
         """Returns the plan of a second cluster. It has this one's faults, and draws its own settings."""
         drawn = draw(f"{self.seed} standby", self.driver, unwanted="chase,durability,maxmemory,workers,redis.conf").rows
         rows = {name: value for name, value in drawn.items() if name in ("nodes", *FILE_KEYS, *MUTABLE)}
-        rows |= {name: value for name, value in self.rows.items() if name in (*FAULTS, *TYPED, "databases")}
+        rows |= {name: value for name, value in self.rows.items() if name in (*FAULTS, *TYPED, "databases", "logins")}
         return Plan(self.seed, self.driver, rows).without(())
 
 
@@ -199,7 +201,7 @@ def impossible(plan):
         (
             plan.driver == "chaos",
             "It looks into the program's memory.",
-            "chase pause-in-turn late-step-back late-writes every-checkpoint repeats tour",
+            "chase pause-in-turn late-step-back late-writes every-checkpoint repeats tour logins",
         ),
         (plan.driver == "chaos", "It needs simulated sockets.", "slow-sockets narrow-link"),
         (plan.driver == "chaos", "The referee's version of Redis decides which arguments are wrong.", "documented"),
@@ -238,6 +240,9 @@ def impossible(plan):
         ("dead_after_ms" not in plan or plan.driver != "sim", "It needs a simulated planner.", "unattended-death"),
         ("set" in plan, "The action `set` may restore the default of `dead_after_ms`.", "unattended-death"),
         (nodes == 1 or plan.driver != "sim", "It needs simulated peers.", "lone-notifier"),
+        ("old-release" in plan, "Below feature level 11, each node follows its own files.", "logins"),
+        ("durability" in plan, "This durability may lose an acknowledged change.", "logins"),
+        ("logins" not in plan, "It needs a protected cluster.", " ".join(LOGINS)),
         ("archive" not in plan, "It needs an archive.", "full-backup"),
         ("standby" not in plan, "It needs a standby.", "standby-faults"),
         ("witness" not in plan, "It needs a witness.", "remove-witness"),

@@ -28,6 +28,7 @@ from tests.swarm.history import History
 from tests.swarm.leases import Leases
 from tests.swarm.listeners import listen
 from tests.swarm.load import Load
+from tests.swarm.logins import Logins
 from tests.swarm.model import Model
 from tests.swarm.placement import await_convergence
 from tests.swarm.plan import EVENTS
@@ -69,6 +70,7 @@ class Run:
         self.story, self.appends = [], workload.History()
         self.load = Load(driver, 0, 0)
         self.load.end()
+        self.logins = Logins(self) if "logins" in plan else None
         self.standby = None
         """It is the `Run` of a second cluster, which has no clients of its own."""
         self.is_last_rest = self.has_wrong_clocks = self.has_new_history = self.has_busy_key = False
@@ -357,6 +359,8 @@ class Run:
         self.tell("a rest")
         may_be_late = self._workloads or any(batch for batch, _ in self.clients.unsettled)
         self.await_late_writes() if may_be_late else self.await_health()
+        if self.logins:
+            self.logins.check_nodes()
         contents = self.read_all()
         while self._workloads:
             self._workloads.pop().settle(contents)
@@ -395,6 +399,10 @@ class Run:
         self.insist(self._is_verified, "all replicas are compared")
         for node in self.nodes() if "nodes" in self.plan and not self.has_new_history else ():
             self.insist(lambda node=node: self._is_current(node), f"a replica equals the model: node {node.id}")
+        if self.logins:
+            path = self.driver.new_path("backup")
+            self.insist(lambda: self.ctl(self.rng, "backup", path).status == 0, "a backup works")
+            self.logins.check_copy("a backup", path)
         for name, follower in self._followers.items():
             self.tell(name)
             self.succeeded[name] += next(follower, False) is None or name == "standby"

@@ -13,6 +13,7 @@ DEPLOYMENTS = {
     "workers": (0.25, (2,)),
     "redis.conf": (0.4, (True,)),
     "tls": (0.15, (True,)),
+    "logins": (0.15, (True,)),
     "old-release": (0.15, (True,)),
     "listeners": (0.15, (True,)),
     "crowd": (0.35, (True,)),
@@ -148,8 +149,9 @@ NOT_DRAWN = {
         client-*-limit maxclients maxmemory-clients timeout tcp-* proto-max-bulk-len protected-mode
         busy-reply-threshold
     """,
+    "The row `logins` changes it.": "requirepass",
     "The model has no rights; tests/cluster/security has them.": """
-        acl* requirepass sentinel-user sentinel-pass audit-log enable-*
+        acl* sentinel-user sentinel-pass audit-log enable-*
     """,
     "It changes only reports, or how the process runs.": """
         latency-* slowlog-* loglevel redis-version daemonize server_cpulist http_api http-api aof-load-truncated

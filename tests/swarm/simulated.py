@@ -1,5 +1,6 @@
 """The driver of `make sim`: whole servers and the real tools, on the operating system of `tests.sim.cluster`."""
 
+import os
 import shutil
 import socket
 import sys
@@ -50,7 +51,7 @@ from tests.sim.cluster.restarts import RestartChecker, RowTimeChecker
 from tests.sim.cluster.sockets import ClientSocket
 from tests.sim.cluster.starting import Start, join
 from tests.sim.cluster.system import System
-from tests.swarm import settings
+from tests.swarm import logins, settings
 from tests.swarm.connection import try_to_ask
 from tests.swarm.contents import ABSOLUTE_MS
 from tests.swarm.driver import SECOND_SITE_ID, Driver, Tool
@@ -263,6 +264,9 @@ class Node:
         process.turn_us = rng.choice(((10, 300), (100, 2_000)))
         process.owner, process.durability = self, driver.plan["durability"] or "sync"
         self.plan = self._started_with = driver.plan
+        self.logins = [logins.OPERATOR] * ("logins" in self.plan)
+        self.passwords = logins.FIRST_DAY
+        """With the row `logins`, the node's files have these users."""
         if "lone-notifier" in self.plan and self.id != 2:
             self.plan = self.plan.edited({"notify-keyspace-events": None})
 
@@ -450,6 +454,8 @@ class Node:
 
     def wipe(self):
         self.process.wipe()
+        if self.logins and self.process.rng.random() < 0.5:
+            self.passwords = logins.FIRST_DAY
 
     def repair(self):
         if self.process.rng.random() < 0.5:
@@ -529,6 +535,7 @@ class Simulated(Driver):
             _pause_migrations(stack, self.plan.rng("batches"))
         for name in filter(self.plan.has, FORCED):
             force(stack, FORCED[name], self.plan.rng(name))
+        stack.enter_context(patch.dict(os.environ, logins.VARIABLES if "logins" in self.plan else {}))
         substitute_threads(stack, self.plan.rng("names"))
         for owner, name, value in [
             (processes, "Server", partial(Server, make_reporter=Recorder)),
@@ -545,9 +552,13 @@ class Simulated(Driver):
     def _config(self):
         table, process = ParameterTable(), System.current
         own = {"durability": process.durability}
+        own |= {"requirepass": process.owner.passwords["default"]} if process.owner.logins else {}
         for name, value in (settings.parameters(process.owner.plan) | own).items():
             table.set_at_start(name, value)
-        return Config(table)
+        config = Config(table)
+        if process.owner.logins:
+            logins.configure(config, process.owner.passwords)
+        return config
 
     def _connect(self, port, seconds):
         for site in self.sites:

@@ -10,6 +10,7 @@ from makoredis.server.execute import wire
 from makoredis.server.execute.watching import Watching
 from makoredis.server.request.delays.fences import Fences
 from makoredis.server.sessions.caller import ALL_RIGHTS
+from makoredis.server.settings.local import LocalSettings
 from makoredis.server.state.peer_leases import PeerLeases
 from tests.swarm.hunt import play
 from tests.swarm.plan import draw
@@ -23,7 +24,12 @@ def by_the_wall_clock(clock, wall_us):
     return wall_us // 1000
 
 
+def own_files_first(settings, key, real=LocalSettings._value):
+    return settings.of_files.get(key) or real(settings, key)
+
+
 MUTATIONS = {
+    "each-node-its-files": (LocalSettings, "_value", own_files_first, "nodes=3,logins,edit-login", "revoked login"),
     "watch-always-fails": (Watching, "allows_exec", lambda *_: False, "watch", "WATCH has failed"),
     "forwarded-with-all-rights": (
         *(wire, "_user_with", lambda _: ALL_RIGHTS),

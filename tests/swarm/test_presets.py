@@ -87,7 +87,7 @@ SHAPES = {
 }
 """Each has its rows, and what has to happen."""
 SEED_COUNTS = {"foretold": 300, "replicas": 600, "fast-path": 200, "checkpoints": 20, "resizing": 120, "large-keys": 30}
-SEED_COUNTS |= dict.fromkeys(("upgrades", "mistakes", "lost-majority", "restarted"), 100)
+SEED_COUNTS |= dict.fromkeys(("upgrades", "mistakes", "lost-majority", "restarted", "logins"), 100)
 FULL_SEEDS = 20
 """This many seeds of a long search draw further rows. The others are short, and cost a tenth as much."""
 

@@ -33,6 +33,11 @@ def test_nothing_is_wrong_with_leases():
     check(draw(1, "sim", "strings,nodes=3,shards=3,chase=3,isolate,kill,skew,leases", is_exact=True))
 
 
+def test_no_revoked_login_works_at_a_node_or_in_a_copy():
+    result = check(draw(8, "sim", f"strings,{PRESETS['logins']},archive,standby", is_exact=True))
+    assert result.succeeded["change-login"] and result.succeeded["edit-login"]
+
+
 def test_a_seed_beyond_its_budget_only_finishes_its_checks(monkeypatch):
     monkeypatch.setattr(simulated, "BUDGET_TURNS", 500)
     story = check(draw(1, "sim", "lists,nodes=3,chase=1000,isolate,crowd", is_exact=True)).story
