@@ -5,7 +5,7 @@ Redis's integers are strict: no white space, no plus sign, no leading zeros, 64 
 
 import math
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Any, Final
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import DATABASES_MAX
@@ -81,21 +81,65 @@ def ranged(raw: bytes, minimum: int, maximum: int, error: ClientError | None = N
     return value
 
 
-def each_option(
-    words: tuple[bytes, ...], counts: dict[bytes, int], error_of: Callable[[bytes], ClientError] | None = None
-) -> Iterator[tuple[bytes, tuple[bytes, ...]]]:
-    """Each option in upper case, with as many values as `counts` says; -1 takes all remaining words.
+OTHER: Final = b""
+"""Stands in the counts of `each_option` for any word that is no option, or that lacks its values."""
+REST: Final = -1
+"""As a count, this takes all remaining words."""
+Counts = dict[bytes, Any]
+"""By option, the number of its values, or a function that finds it from the words and the place of the first value."""
 
-    Raises: a syntax error, or `error_of(word)`, on reaching an option that is unknown or lacks a value.
+
+def each_option(
+    words: tuple[bytes, ...],
+    counts: Counts,
+    error_of: Callable[[bytes], ClientError] | None = None,
+    name_of: Callable[[bytes], bytes] | None = None,
+) -> Iterator[tuple[bytes, tuple[bytes, ...]]]:
+    """Yields each option's name with its values. Under the name `OTHER`, the word itself is the first value.
+
+    Args:
+        name_of: returns the option that a word means; by default, that is the word in upper case.
+    Raises: a syntax error, or `error_of(word)`, on reaching any other word, unless `counts` has `OTHER`.
     """
     at = 0
     while at < len(words):
-        name = words[at].upper()
-        if name not in counts or at + counts[name] >= len(words):
+        name = words[at].upper() if name_of is None else name_of(words[at])
+        found: Any = counts.get(name, len(words)) if len(name) > 0 else len(words)
+        count: int = found if isinstance(found, int) else found(words, at + 1)
+        if at + count < len(words):
+            at += 1
+        elif OTHER in counts:
+            name, count = OTHER, counts[OTHER]
+        else:
             raise SYNTAX_ERROR if error_of is None else error_of(words[at])
-        end = len(words) if counts[name] < 0 else at + 1 + counts[name]
-        yield name, words[at + 1 : end]
+        end = len(words) if count == REST else at + count
+        yield name, words[at:end]
         at = end
+
+
+def counted(width: int) -> Callable[[tuple[bytes, ...], int], int]:
+    """Returns the count of an option that has a number, and `width` values for each unit of that number.
+
+    With a number that is wrong or too high, the option takes all remaining words, so that its command can say why.
+    """
+
+    def count(words: tuple[bytes, ...], at: int) -> int:
+        if at == len(words):
+            return 1
+        number = parse_integer(words[at]) or 0
+        return 1 + width * number if 0 < width * number < len(words) - at else REST
+
+    return count
+
+
+def leading_flags(words: tuple[bytes, ...], counts: Counts) -> tuple[set[bytes], tuple[bytes, ...]]:
+    """Returns the options before the first other word, and the words from that one on."""
+    flags: set[bytes] = set()
+    for name, values in each_option(words, counts):
+        if name == OTHER:
+            return flags, values
+        flags.add(name)
+    return flags, ()
 
 
 TIMEOUT_OUT_OF_RANGE: Final = ClientError("ERR timeout is out of range")

@@ -4,6 +4,7 @@ What is stored, replicated and persisted is each library's source; every node co
 """
 
 from makoredis.base.errors import ClientError, SubcommandError, printable
+from makoredis.commands.arguments import OTHER, each_option
 from makoredis.commands.glob import matches
 from makoredis.commands.help import help_reply
 from makoredis.commands.lua.engine import engine_of
@@ -116,17 +117,17 @@ def function_list(access: Access, *arguments: bytes) -> Reply:
 def _list_options(arguments: tuple[bytes, ...]) -> tuple[bool, bytes | None]:
     with_code = False
     pattern: bytes | None = None
-    words = iter(arguments)
-    for word in words:
-        option = word.upper()
-        if option == b"WITHCODE" and not with_code:
+    counts = {b"WITHCODE": 0, b"LIBRARYNAME": 1, OTHER: 1}
+    for option, values in each_option(arguments, counts):
+        if option == b"WITHCODE":
             with_code = True
-        elif option == b"LIBRARYNAME" and pattern is None:
-            pattern = next(words, None)
-            if pattern is None:
-                raise ClientError("ERR library name argument was not given")
+        elif option == b"LIBRARYNAME":
+            pattern = values[0]
+        elif values[0].upper() == b"LIBRARYNAME" and pattern is None:
+            raise ClientError("ERR library name argument was not given")
         else:
-            raise ClientError(f"ERR Unknown argument {printable(word)}")
+            raise ClientError(f"ERR Unknown argument {printable(values[0])}")
+        del counts[option]  # a second one is unknown
     return with_code, pattern
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from itertools import islice
 
-from makoredis.commands.arguments import SYNTAX_ERROR
+from makoredis.commands.arguments import OTHER, REST, SYNTAX_ERROR, leading_flags
 from makoredis.commands.geo_arguments import (
     GeoCommand,
     GeoQuery,
@@ -28,17 +28,12 @@ from makoredis.data.access import Access
 from makoredis.data.values import SortedSet
 from resp.replies import NULL_ARRAY, Raw, Reply
 
-_GEOADD_OPTIONS = frozenset((b"NX", b"XX", b"CH"))
+_GEOADD_OPTIONS = {b"NX": 0, b"XX": 0, b"CH": 0, OTHER: REST}
 
 
 @command("GEOADD", "Adds one or more members to a geospatial index.")
 def geoadd(access: Access, key: bytes, *rest: bytes) -> Reply:
-    at = 0
-    options = set()
-    while at < len(rest) and (option := rest[at].upper()) in _GEOADD_OPTIONS:
-        options.add(option)
-        at += 1
-    triples = rest[at:]
+    options, triples = leading_flags(rest, _GEOADD_OPTIONS)
     if not triples or len(triples) % 3 or options >= {b"NX", b"XX"}:
         raise SYNTAX_ERROR
     scores = [

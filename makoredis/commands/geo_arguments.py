@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import SYNTAX_ERROR, double, int64
+from makoredis.commands.arguments import SYNTAX_ERROR, Counts, counted, double, each_option, int64
 from makoredis.commands.geohash import LATITUDE_MAX, LONGITUDE_MAX, Polygon, Shape, decode
 from makoredis.data.values import SortedSet
 
@@ -108,19 +108,29 @@ def parse_options(query: GeoQuery, command: GeoCommand, options: tuple[bytes, ..
 
     Raises: ClientError for the first fault.
     """
-    at = 0
-    while at < len(options):
-        option, following = options[at].upper(), options[at + 1 : at + 4]  # only BYPOLYGON takes more
-        at += 1
-        if option == b"BYPOLYGON" and command.is_search:
-            at += _polygon(query, options, at)
-        elif not _flag(query, command, option):
-            at += _option(query, command, option, following)
+    counts = _SEARCH_OPTIONS if command.is_search else _RADIUS_OPTIONS if command.takes_store else _OPTIONS
+    if command.name == "geosearchstore":
+        counts = counts | {b"STOREDIST": 0}
+    for option, values in each_option(options, counts):
+        if not values:
+            _flag(query, option)
+        elif option == b"COUNT":
+            query.count = int64(values[0])
+            if query.count <= 0:
+                raise _COUNT_NOT_POSITIVE
+        elif option in (b"STORE", b"STOREDIST"):
+            query.destination, query.stores_distance = values[0], option == b"STOREDIST"
+        elif option == b"BYPOLYGON":
+            _polygon(query, values)
+        elif option in (b"BYRADIUS", b"BYBOX"):
+            _shape(query, option, values)
+        else:
+            _centre(query, option, values)
     _check(query, command)
 
 
-def _flag(query: GeoQuery, command: GeoCommand, option: bytes) -> bool:
-    """Reads an option that stands alone; False if it is none."""
+def _flag(query: GeoQuery, option: bytes) -> None:
+    """Reads an option that stands alone."""
     if option == b"WITHDIST":
         query.with_distance = True
     elif option == b"WITHHASH":
@@ -129,70 +139,53 @@ def _flag(query: GeoQuery, command: GeoCommand, option: bytes) -> bool:
         query.with_coordinates = True
     elif option == b"ANY":
         query.is_any = True
-    elif option in (b"ASC", b"DESC"):
-        query.is_descending = option == b"DESC"
-    elif option == b"STOREDIST" and command.name == "geosearchstore":
+    elif option == b"STOREDIST":
         query.stores_distance = True
     else:
-        return False
-    return True
+        query.is_descending = option == b"DESC"
 
 
-def _option(query: GeoQuery, command: GeoCommand, option: bytes, following: tuple[bytes, ...]) -> int:
-    """Reads an option with arguments. Returns how many it took."""
-    left = len(following)
-    if option == b"COUNT" and left >= 1:
-        query.count = int64(following[0])
-        if query.count <= 0:
-            raise _COUNT_NOT_POSITIVE
-        return 1
-    if option in (b"STORE", b"STOREDIST") and left >= 1 and command.takes_store:
-        query.destination = following[0]
-        query.stores_distance = option == b"STOREDIST"
-        return 1
-    if command.is_search and query.polygon is None:
-        if option in (b"FROMMEMBER", b"FROMLONLAT") and query.centre_option in (b"", option):
-            return _centre(query, option, following)
-        if option in (b"BYRADIUS", b"BYBOX") and query.shape_option in (b"", option):
-            return _shape(query, option, following)
-    raise SYNTAX_ERROR
-
-
-def _centre(query: GeoQuery, option: bytes, following: tuple[bytes, ...]) -> int:
-    taken = 1 if option == b"FROMMEMBER" else 2
-    if len(following) < taken:
+def _centre(query: GeoQuery, option: bytes, values: tuple[bytes, ...]) -> None:
+    if query.polygon is not None or query.centre_option not in (b"", option):
         raise SYNTAX_ERROR
     query.centre_option = option
     if option == b"FROMMEMBER":
-        centre_of_member(query, following[0])
+        centre_of_member(query, values[0])
     else:
-        query.centre = coordinates(following[0], following[1])
-    return taken
+        query.centre = coordinates(values[0], values[1])
 
 
-def _shape(query: GeoQuery, option: bytes, following: tuple[bytes, ...]) -> int:
-    taken = 2 if option == b"BYRADIUS" else 3
-    if len(following) < taken:
+def _shape(query: GeoQuery, option: bytes, values: tuple[bytes, ...]) -> None:
+    if query.shape_option not in (b"", option):
         raise SYNTAX_ERROR
     query.shape_option = option
     if option == b"BYRADIUS":
-        radius(query, following[0], following[1])
+        radius(query, values[0], values[1])
     else:
-        _box(query, following[0], following[1], following[2])
-    return taken
+        _box(query, values[0], values[1], values[2])
 
 
-def _polygon(query: GeoQuery, options: tuple[bytes, ...], at: int) -> int:
-    """Reads the number of vertices at a place, and their positions. Returns how many arguments it took."""
-    if query.centre_option or query.shape_option not in (b"", b"BYPOLYGON") or len(options) - at < 2:
+def _vertex_words(words: tuple[bytes, ...], at: int) -> int:
+    """Redis reports a missing first coordinate as a syntax error, and later ones as too few vertices."""
+    return _pairs(words, at) if len(words) - at >= 2 else 2
+
+
+def _polygon(query: GeoQuery, values: tuple[bytes, ...]) -> None:
+    """Reads the number of vertices, and their positions."""
+    if query.centre_option or query.shape_option not in (b"", b"BYPOLYGON"):
         raise SYNTAX_ERROR
-    count = int64(options[at], ClientError("ERR invalid number of vertices"))
-    if not 3 <= count <= (len(options) - at - 1) // 2:
+    count = int64(values[0], ClientError("ERR invalid number of vertices"))
+    if not 3 <= count <= (len(values) - 1) // 2:
         raise ClientError("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices")
     query.shape_option = b"BYPOLYGON"
-    places = range(at + 1, at + 2 * count, 2)
-    query.polygon = Polygon([coordinates(options[place], options[place + 1]) for place in places])
-    return 1 + 2 * count
+    query.polygon = Polygon([coordinates(values[at], values[at + 1]) for at in range(1, len(values), 2)])
+
+
+_pairs = counted(2)
+_OPTIONS: Counts = {b"WITHDIST": 0, b"WITHHASH": 0, b"WITHCOORD": 0, b"ANY": 0, b"ASC": 0, b"DESC": 0, b"COUNT": 1}
+_RADIUS_OPTIONS: Counts = _OPTIONS | {b"STORE": 1, b"STOREDIST": 1}
+_SEARCH_OPTIONS: Counts = _OPTIONS | {b"FROMMEMBER": 1, b"FROMLONLAT": 2, b"BYRADIUS": 2, b"BYBOX": 3}
+_SEARCH_OPTIONS[b"BYPOLYGON"] = _vertex_words
 
 
 def _check(query: GeoQuery, command: GeoCommand) -> None:

@@ -6,7 +6,17 @@ Each of 7.4 answers an array with one integer per field, in which -2 stands for 
 from collections.abc import Callable, Sequence
 
 from makoredis.base.errors import ClientError, printable
-from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, int64, ranged, wrong_arity
+from makoredis.commands.arguments import (
+    INT64_MAX,
+    OTHER,
+    SYNTAX_ERROR,
+    Counts,
+    counted,
+    each_option,
+    int64,
+    ranged,
+    wrong_arity,
+)
 from makoredis.commands.deadlines import KEYWORDS
 from makoredis.commands.hashes import remove_fields
 from makoredis.commands.publishing import publish_fields
@@ -42,6 +52,10 @@ _CONDITIONS: dict[bytes, Callable[[int, int], bool]] = {
     b"LT": lambda old, new: old == 0 or new < old,
 }
 """Whether a deadline may replace the old one (0 = none)."""
+_EXPIRE_OPTIONS: Counts = {**dict.fromkeys(_CONDITIONS, 0), b"FIELDS": counted(1), OTHER: 1}
+_GET_OPTIONS: Counts = {**dict.fromkeys(KEYWORDS, 1), b"PERSIST": 0, b"FIELDS": counted(1), OTHER: 1}
+_SET_OPTIONS: Counts = {**dict.fromkeys(KEYWORDS, 1), b"KEEPTTL": 0, b"FIELDS": counted(2), OTHER: 1}
+_SET_OPTIONS.update(dict.fromkeys((b"FNX", b"FXX", b"NX", b"XX"), 0))
 
 
 @command("HEXPIRE", "Sets expiry for hash fields using relative time in seconds.")
@@ -64,7 +78,7 @@ def hpexpireat(access: Access, key: bytes, time: bytes, *rest: bytes) -> Reply:
     return _expire(access, "hpexpireat", key, time, 1, 0, rest)
 
 
-def _expire(access: Access, name: str, key: bytes, time: bytes, unit: int, base: int, rest: Sequence[bytes]) -> Reply:
+def _expire(access: Access, name: str, key: bytes, time: bytes, unit: int, base: int, rest: tuple[bytes, ...]) -> Reply:
     """`time` counts in `unit` milliseconds from `base` on; `rest` has FIELDS, and perhaps a condition."""
     value = access.stored_hash(key)
     deadline = _deadline(name, time, unit, base)
@@ -89,25 +103,21 @@ def _expire(access: Access, name: str, key: bytes, time: bytes, unit: int, base:
     return results
 
 
-def _expire_arguments(rest: Sequence[bytes]) -> tuple[Callable[[int, int], bool] | None, list[bytes]]:
+def _expire_arguments(rest: tuple[bytes, ...]) -> tuple[Callable[[int, int], bool] | None, list[bytes]]:
     """Returns the condition, which may stand before or behind the fields, and the fields."""
     conditions: dict[bytes, None] = {}
     fields: list[bytes] = []
-    at = 0
-    while at < len(rest):
-        word = rest[at].upper()
-        if word in _CONDITIONS:
-            conditions[word] = None
-            at += 1
-        elif word != b"FIELDS":
-            raise _unknown(rest[at])
+    for option, values in each_option(rest, _EXPIRE_OPTIONS):
+        if option in _CONDITIONS:
+            conditions[option] = None
+        elif option == OTHER and values[0].upper() != b"FIELDS":
+            raise _unknown(values[0])
         elif fields:
             raise _FIELDS_TWICE
-        elif at + 2 >= len(rest):
+        elif len(values) < 2:
             raise _FIELDS_EMPTY
         else:
-            fields = _counted(rest, at + 1, 1, _FIELD_COUNT_TOO_SMALL)
-            at += 2 + len(fields)
+            fields = _listed(values, 1, _FIELD_COUNT_TOO_SMALL)
     if not fields:
         raise _FIELDS_MISSING
     if len(conditions) > 1:
@@ -115,12 +125,11 @@ def _expire_arguments(rest: Sequence[bytes]) -> tuple[Callable[[int, int], bool]
     return _CONDITIONS[next(iter(conditions))] if conditions else None, fields
 
 
-def _counted(rest: Sequence[bytes], at: int, width: int, count_error: ClientError) -> list[bytes]:
-    """Returns the arguments behind the count at a position, which has `width` of them for each field."""
-    end = at + 1 + width * ranged(rest[at], 1, _FIELD_COUNT_MAX, count_error)
-    if end > len(rest):
+def _listed(values: tuple[bytes, ...], width: int, count_error: ClientError) -> list[bytes]:
+    """Returns the arguments behind a count of fields, with `width` of them for each field."""
+    if width * ranged(values[0], 1, _FIELD_COUNT_MAX, count_error) >= len(values):
         raise _TOO_FEW_FIELDS
-    return list(rest[at + 1 : end])
+    return list(values[1:])
 
 
 def _unknown(word: bytes) -> ClientError:
@@ -272,7 +281,7 @@ def hsetex(access: Access, key: bytes, *rest: bytes) -> Reply:
     return 1
 
 
-def _options(access: Access, name: str, rest: Sequence[bytes]) -> tuple[bytes, bytes, bytes, int, list[bytes]]:
+def _options(access: Access, name: str, rest: tuple[bytes, ...]) -> tuple[bytes, bytes, bytes, int, list[bytes]]:
     """Parses the arguments of HGETEX or HSETEX, which may come in any order.
 
     Returns: Valkey's NX or XX, FNX or FXX, the deadline's keyword, the deadline, and the arguments behind FIELDS.
@@ -281,35 +290,30 @@ def _options(access: Access, name: str, rest: Sequence[bytes]) -> tuple[bytes, b
     timeless = b"KEEPTTL" if sets else b"PERSIST"
     of_key = condition = keyword = b""
     listed: list[bytes] = []
-    at = deadline = 0
-    while at < len(rest):
-        word = rest[at].upper()
-        at += 1
+    deadline = 0
+    for option, values in each_option(rest, _SET_OPTIONS if sets else _GET_OPTIONS):
+        word = values[0].upper() if option == OTHER else option
         if word == b"FIELDS":
-            if listed or at == len(rest):
+            if listed or option == OTHER:
                 raise _FIELDS_TWICE if listed else wrong_arity(name)
-            listed = _counted(rest, at, 2 if sets else 1, _FIELD_COUNT_INVALID)
-            at += 1 + len(listed)
+            listed = _listed(values, 2 if sets else 1, _FIELD_COUNT_INVALID)
         elif word in KEYWORDS or word == timeless:
             if keyword:
                 keywords = f"EX, PX, EXAT, PXAT or {timeless.decode()}"
                 raise ClientError(f"ERR Only one of {keywords} arguments can be specified")
-            keyword = word
-            if word != timeless:
-                if at == len(rest):
-                    raise _TIME_MISSING
-                deadline = _deadline_option(access, name, word, rest[at])
-                at += 1
-        elif sets and word in (b"FNX", b"FXX"):
+            if option == OTHER:
+                raise _TIME_MISSING
+            keyword, deadline = option, _deadline_option(access, name, option, values[0]) if values else 0
+        elif option == OTHER:
+            raise _unknown(values[0])
+        elif option in (b"FNX", b"FXX"):
             if condition:
                 raise _ONE_CONDITION
-            condition = word
-        elif sets and word in (b"NX", b"XX"):
-            if of_key not in (b"", word):
-                raise SYNTAX_ERROR
-            of_key = word
+            condition = option
+        elif of_key in (b"", option):
+            of_key = option
         else:
-            raise _unknown(rest[at - 1])
+            raise SYNTAX_ERROR
     if not listed:
         raise _FIELDS_MISSING
     return of_key, condition, keyword, deadline, listed

@@ -1,7 +1,7 @@
 """Sorted sets: what is read, stored or removed by ranges of rank, score or member."""
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import SYNTAX_ERROR, int64
+from makoredis.commands.arguments import SYNTAX_ERROR, each_option, int64
 from makoredis.commands.registry import command
 from makoredis.commands.sorted_set_arguments import (
     LexRange,
@@ -16,6 +16,7 @@ from makoredis.data.access import Access
 from makoredis.data.values import SortedSet
 from resp.replies import Reply
 
+_RANGE_OPTIONS = {b"WITHSCORES": 0, b"LIMIT": 2, b"REV": 0, b"BYSCORE": 0, b"BYLEX": 0}
 _LIMIT_BY_RANK = ClientError("ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX")
 _SCORES_BY_LEX = ClientError("ERR syntax error, WITHSCORES not supported in combination with BYLEX")
 
@@ -80,15 +81,11 @@ def parse_query(
     """
     with_scores = False
     offset, count = 0, -1
-    at = 0
-    while at < len(options):
-        option = options[at].upper()
-        at += 1
+    for option, values in each_option(options, _RANGE_OPTIONS):
         if option == b"WITHSCORES" and not is_store:
             with_scores = True
-        elif option == b"LIMIT" and at + 1 < len(options):
-            offset, count = int64(options[at]), int64(options[at + 1])
-            at += 2
+        elif option == b"LIMIT":
+            offset, count = int64(values[0]), int64(values[1])
         elif option == b"REV" and is_reverse is None:
             is_reverse = True
         elif option in (SCORE, LEX) and not by:

@@ -5,7 +5,7 @@ from functools import partial
 from typing import Final
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import SYNTAX_ERROR, pick_count, wrong_arity
+from makoredis.commands.arguments import OTHER, REST, SYNTAX_ERROR, leading_flags, pick_count, wrong_arity
 from makoredis.commands.registry import command
 from makoredis.commands.scan_options import parse_cursor, parse_scan_options
 from makoredis.commands.sorted_set_arguments import pairs_reply, score_argument, score_reply
@@ -24,7 +24,8 @@ from makoredis.data.values import SortedSet
 from resp.numbers import format_double
 from resp.replies import NULL_ARRAY, Reply
 
-_ZADD_OPTIONS: Final = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
+_ZADD_FLAGS: Final = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
+_ZADD_OPTIONS: Final = {**dict.fromkeys(_ZADD_FLAGS, 0), OTHER: REST}
 _BOTH_XX_AND_NX = ClientError("ERR XX and NX options at the same time are not compatible")
 _GT_LT_NX = ClientError("ERR GT, LT, and/or NX options at the same time are not compatible")
 _INCR_ONE_PAIR = ClientError("ERR INCR option supports a single increment-element pair")
@@ -36,7 +37,7 @@ def zadd(access: Access, key: bytes, *rest: bytes) -> Reply:
     """Without options and with one pair this is a few calls; with either it takes `_zadd_many`."""
     if len(rest) != 2:
         return _zadd_many(access, key, rest)
-    if rest[0].upper() in _ZADD_OPTIONS:
+    if rest[0].upper() in _ZADD_FLAGS:
         raise SYNTAX_ERROR
     score = score_argument(rest[0])
     if score == 0.0 and is_negative_zero(score):
@@ -59,12 +60,7 @@ def zadd(access: Access, key: bytes, *rest: bytes) -> Reply:
 
 
 def _zadd_many(access: Access, key: bytes, rest: tuple[bytes, ...]) -> Reply:
-    at = 0
-    options = set()
-    while at < len(rest) and (option := rest[at].upper()) in _ZADD_OPTIONS:
-        options.add(option)
-        at += 1
-    pairs = rest[at:]
+    options, pairs = leading_flags(rest, _ZADD_OPTIONS)
     if not pairs or len(pairs) % 2:
         raise SYNTAX_ERROR
     if b"NX" in options and b"XX" in options:

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, int64, wrong_arity
+from makoredis.commands.arguments import INT64_MAX, OTHER, REST, SYNTAX_ERROR, Counts, each_option, int64, wrong_arity
 from makoredis.commands.keys import NO_SUCH_KEY
 from makoredis.commands.long_ranges import check_stream
 from makoredis.commands.registry import command
@@ -34,7 +34,6 @@ from makoredis.data.values.stream import (
 )
 from resp.replies import NULL_ARRAY, OK, Reply
 
-_PRODUCER_WORDS = {b"IDMP": 2, b"IDMPAUTO": 1}
 _TRIM_LIMIT_DEFAULT = 10_000
 _TRIM_LIMIT_MAX = 1_000_000
 _TRIM_NODES_MAX = 100
@@ -131,32 +130,26 @@ def _next_id(access: Access, stream: Stream | None, options: AddOptions) -> Stre
     return id
 
 
-def _add_options(access: Access, rest: Sequence[bytes]) -> AddOptions:
+def _add_options(access: Access, rest: tuple[bytes, ...]) -> AddOptions:
     """Raises: ClientError when an option or the id is malformed."""
     trim, options = _TrimParser(access), AddOptions()
-    at = 0
-    while at < len(rest):
-        word = rest[at].upper()
-        if word == b"*":
-            break
-        after = trim.take(rest, at)
-        if after != at:
-            at = after
-        elif word == b"NOMKSTREAM":
+    options.fields_at = len(rest) + 1
+    for option, values in each_option(rest, _ADD_OPTIONS):
+        if option == OTHER:
+            options.fields_at -= len(values)
+            if values[0] != b"*":
+                options.milliseconds, options.sequence = _partial_id(values[0])
+                if options.producer and not options.is_replayed:
+                    raise ClientError("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs")
+        elif option == b"NOMKSTREAM":
             options.creates = False
-            at += 1
-        elif word == b"REPLAYED":
+        elif option == b"REPLAYED":
             options.is_replayed = True
-            at += 1
-        elif word in _PRODUCER_WORDS and at + _PRODUCER_WORDS[word] < len(rest):
-            _take_producer(options, word.decode(), rest[at + 1 : at + 1 + _PRODUCER_WORDS[word]])
-            at += 1 + _PRODUCER_WORDS[word]
+        elif option in (b"IDMP", b"IDMPAUTO"):
+            _take_producer(options, option.decode(), values)
         else:
-            options.milliseconds, options.sequence = _partial_id(rest[at])
-            if options.producer and not options.is_replayed:
-                raise ClientError("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs")
-            break
-    options.trim, options.fields_at = trim.options(is_required=False), at + 1
+            trim.take(option, values, INVALID_ID)
+    options.trim = trim.options(is_required=False)
     return options
 
 
@@ -180,6 +173,15 @@ def _partial_id(raw: bytes) -> tuple[int, int | None]:
     return id >> SEQUENCE_BITS, id & SEQUENCE_MAX
 
 
+def _threshold_words(words: tuple[bytes, ...], at: int) -> int:
+    return 2 if at + 1 < len(words) and words[at] in (b"~", b"=") else 1
+
+
+_TRIM_OPTIONS: Counts = {b"MAXLEN": _threshold_words, b"MINID": _threshold_words, b"LIMIT": 1}
+_TRIM_OPTIONS.update(dict.fromkeys(POLICIES, 0))
+_ADD_OPTIONS: Counts = _TRIM_OPTIONS | {b"NOMKSTREAM": 0, b"REPLAYED": 0, b"IDMP": 2, b"IDMPAUTO": 1, OTHER: REST}
+
+
 class _TrimParser:
     """Takes the trimming options out of a request's words, in whatever order they come."""
 
@@ -192,39 +194,26 @@ class _TrimParser:
         self.limit: int | None = None
         self.policy = b""
 
-    def take(self, words: Sequence[bytes], at: int) -> int:
-        """Reads an option that begins at a place. Returns where the next one begins; `at` if it is none of these.
-
-        Raises: ClientError when it is malformed.
-        """
-        more = len(words) - at - 1
-        word = words[at].upper()
-        if word in POLICIES and not self.policy:
-            self.policy = word
-            return at + 1
-        if not more:
-            return at
-        if word == b"LIMIT":
-            self.limit = int64(words[at + 1])
+    def take(self, option: bytes, values: tuple[bytes, ...], second_policy: ClientError) -> None:
+        """Reads one of `_TRIM_OPTIONS`. Raises: ClientError when it is malformed, or `second_policy`."""
+        if option in POLICIES:
+            if self.policy:
+                raise second_policy
+            self.policy = option
+        elif option == b"LIMIT":
+            self.limit = int64(values[0])
             if self.limit < 0:
                 raise ClientError("ERR The LIMIT argument must be >= 0.")
-            return at + 2
-        if word not in (b"MAXLEN", b"MINID"):
-            return at
-        if self.has_threshold:
+        elif self.has_threshold:
             raise ClientError("ERR syntax error, MAXLEN and MINID options at the same time are not compatible")
-        self.has_threshold = True
-        at += 1
-        if more >= 2 and words[at] in (b"~", b"="):
-            self.is_approximate = words[at] == b"~"
-            at += 1
-        if word == b"MINID":
-            self.id_min = strict_id(words[at])
         else:
-            self.length_max = int64(words[at])
-            if self.length_max < 0:
-                raise ClientError("ERR The MAXLEN argument must be >= 0.")
-        return at + 1
+            self.has_threshold, self.is_approximate = True, values[:-1] == (b"~",)
+            if option == b"MINID":
+                self.id_min = strict_id(values[-1])
+            else:
+                self.length_max = int64(values[-1])
+                if self.length_max < 0:
+                    raise ClientError("ERR The MAXLEN argument must be >= 0.")
 
     def options(self, is_required: bool) -> TrimOptions | None:
         """What was asked for, None if nothing was. Raises: ClientError when the options do not fit together."""
@@ -267,12 +256,8 @@ def _trim_count(stream: Stream, options: TrimOptions) -> int:
 @command("XTRIM", "Deletes messages from the beginning of a stream.")
 def xtrim(access: Access, key: bytes, *rest: bytes) -> int:
     parser = _TrimParser(access)
-    at = 0
-    while at < len(rest):
-        after = parser.take(rest, at)
-        if after == at:
-            raise SYNTAX_ERROR
-        at = after
+    for option, values in each_option(rest, _TRIM_OPTIONS):
+        parser.take(option, values, SYNTAX_ERROR)
     options = parser.options(is_required=True)
     assert options is not None
     return 0 if access.stream(key) is None else _trim(access, key, options)

@@ -6,7 +6,7 @@ error that running it gives.
 """
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, int64, timeout_in_ms
+from makoredis.commands.arguments import INT64_MAX, REST, SYNTAX_ERROR, each_option, int64, timeout_in_ms
 from makoredis.commands.long_ranges import check_stream, delivered_bytes_max, delivered_count
 from makoredis.commands.registry import WouldBlock, command
 from makoredis.commands.stream_arguments import entries_reply, entry_reply, no_group, strict_id
@@ -28,6 +28,7 @@ DOLLAR_IN_GROUP = ClientError(
 NEW_WITHOUT_GROUP = ClientError(
     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option."
 )
+_OPTIONS = {b"BLOCK": 1, b"COUNT": 1, b"CLAIM": 1, b"GROUP": 2, b"NOACK": 0, b"STREAMS": REST}
 
 
 class _Request:
@@ -279,56 +280,32 @@ def _parse(name: str, words: tuple[bytes, ...]) -> _Request:
     """Raises: ClientError when an option is malformed."""
     request = _Request(name)
     is_group = name == "xreadgroup"
-    at = 0
-    while at < len(words):
-        at = _parse_option(request, words, at, is_group)
-        if request.streams_at:
-            break
+    for option, values in each_option(words, _OPTIONS):
+        if option in (b"CLAIM", b"GROUP", b"NOACK") and not is_group:
+            raise _only_for_groups(option.decode())
+        if option == b"BLOCK":
+            request.timeout_ms = timeout_in_ms(values[0])
+        elif option == b"COUNT":
+            request.count = max(0, int64(values[0]))
+        elif option == b"CLAIM":
+            request.idle_ms_min = int64(values[0], ClientError("ERR min-idle-time is not an integer"))
+            if request.idle_ms_min < 0:
+                raise ClientError("ERR min-idle-time must be a positive integer")
+        elif option == b"GROUP":
+            request.group, request.consumer, request.has_group = values[0], values[1], True
+        elif option == b"NOACK":
+            request.needs_no_ack = True
+        elif len(values) % 2:
+            ids = "an ID or '>'" if is_group else "an ID, '+', or '$'"
+            raise ClientError(f"ERR Unbalanced '{name}' list of streams: for each stream key {ids} must be specified.")
+        elif values:
+            request.streams_at = len(words) - len(values)
+            request.keys, request.ids = values[: len(values) // 2], values[len(values) // 2 :]
     if not request.streams_at:
         raise SYNTAX_ERROR
     if is_group and not request.has_group:
         raise ClientError("ERR Missing GROUP option for XREADGROUP")
     return request
-
-
-def _parse_option(request: _Request, words: tuple[bytes, ...], at: int, is_group: bool) -> int:
-    """Reads the option at a place. Returns where the next one begins."""
-    option = words[at].upper()
-    more = len(words) - at - 1
-    if option == b"BLOCK" and more:
-        request.timeout_ms = timeout_in_ms(words[at + 1])
-        return at + 2
-    if option == b"COUNT" and more:
-        request.count = max(0, int64(words[at + 1]))
-        return at + 2
-    if option == b"CLAIM" and more:
-        if not is_group:
-            raise _only_for_groups("CLAIM")
-        request.idle_ms_min = int64(words[at + 1], ClientError("ERR min-idle-time is not an integer"))
-        if request.idle_ms_min < 0:
-            raise ClientError("ERR min-idle-time must be a positive integer")
-        return at + 2
-    if option == b"STREAMS" and more:
-        if more % 2:
-            ids = "an ID or '>'" if is_group else "an ID, '+', or '$'"
-            raise ClientError(
-                f"ERR Unbalanced '{request.name}' list of streams: for each stream key {ids} must be specified."
-            )
-        request.streams_at = at + 1
-        request.keys = words[at + 1 : at + 1 + more // 2]
-        request.ids = words[at + 1 + more // 2 :]
-        return len(words)
-    if option == b"GROUP" and more >= 2:
-        if not is_group:
-            raise _only_for_groups("GROUP")
-        request.group, request.consumer, request.has_group = words[at + 1], words[at + 2], True
-        return at + 3
-    if option == b"NOACK":
-        if not is_group:
-            raise _only_for_groups("NOACK")
-        request.needs_no_ack = True
-        return at + 1
-    raise SYNTAX_ERROR
 
 
 def _only_for_groups(option: str) -> ClientError:

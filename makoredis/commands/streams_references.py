@@ -4,11 +4,11 @@ A group refers to an entry that it has not read yet, or that is pending in it. `
 `DELREF` makes them forget the entry too, and `ACKED` deletes only what no group refers to. XADD and XTRIM trim so too.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, ranged
+from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, counted, each_option, ranged
 from makoredis.commands.publishing import publish
 from makoredis.commands.registry import command
 from makoredis.commands.stream_arguments import strict_ids
@@ -21,6 +21,7 @@ from resp.replies import Reply
 
 DROP, ACKED = b"DELREF", b"ACKED"
 POLICIES = frozenset((b"KEEPREF", DROP, ACKED))
+_OPTIONS = {**dict.fromkeys(POLICIES, 0), b"IDS": counted(1)}
 
 _ABSENT, _DELETED, _REFERRED_TO = -1, 1, 2
 _COUNT_NOT_POSITIVE = ClientError("ERR Number of IDs must be a positive integer")
@@ -57,25 +58,19 @@ def xackdel(access: Access, key: bytes, name: bytes, *rest: bytes) -> Reply:
     return [results.pop(id, _ABSENT) for id in ids]
 
 
-def _arguments(words: Sequence[bytes]) -> tuple[bytes, list[StreamId]]:
+def _arguments(words: tuple[bytes, ...]) -> tuple[bytes, list[StreamId]]:
     """`[KEEPREF|DELREF|ACKED] IDS numids id …`, in any order → the policy and the ids."""
     policy = b""
     ids: list[StreamId] = []
-    at = 0
-    while at < len(words):
-        word = words[at].upper()
-        at += 1
-        if word in POLICIES and not policy:
-            policy = word
-        elif word == b"IDS" and at < len(words):
-            count = ranged(words[at], 1, INT64_MAX, _COUNT_NOT_POSITIVE)
-            at += 1
-            if count > len(words) - at:
+    for option, values in each_option(words, _OPTIONS):
+        if option == b"IDS":
+            if ranged(values[0], 1, INT64_MAX, _COUNT_NOT_POSITIVE) >= len(values):
                 raise _COUNT_WRONG
-            ids = strict_ids(words[at : at + count])
-            at += count
-        else:
+            ids = strict_ids(values[1:])
+        elif policy:
             raise SYNTAX_ERROR
+        else:
+            policy = option
     if not ids:
         raise SYNTAX_ERROR
     return policy, ids

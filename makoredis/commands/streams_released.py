@@ -1,7 +1,7 @@
 """XNACK: a consumer gives pending entries back, and any other one may claim them at once (Redis 8.8)."""
 
 from makoredis.base.errors import ClientError, printable
-from makoredis.commands.arguments import INT64_MAX, int64, ranged
+from makoredis.commands.arguments import INT64_MAX, counted, each_option, int64, ranged
 from makoredis.commands.registry import command
 from makoredis.commands.stream_arguments import group_of, strict_ids
 from makoredis.data.access import Access
@@ -41,23 +41,23 @@ def _count_after(mode: bytes, count: int) -> int:
 def _options(words: tuple[bytes, ...]) -> tuple[list[StreamId], int | None, bool]:
     """Returns the ids, RETRYCOUNT and FORCE, which come in any order. Raises: ClientError."""
     raw_ids: tuple[bytes, ...] = ()
-    retry_count, forces, at = None, False, 0
-    while at < len(words):
-        option, has_value = words[at].upper(), at + 1 < len(words)
-        if option == b"IDS" and has_value:
-            count = ranged(words[at + 1], 1, INT64_MAX, ClientError("ERR numids must be a positive integer"))
-            raw_ids = words[at + 2 : at + 2 + count]
+    retry_count, forces = None, False
+    for option, values in each_option(words, {b"IDS": counted(1), b"RETRYCOUNT": 1, b"FORCE": 0}, _unrecognized):
+        if option == b"IDS":
+            count = ranged(values[0], 1, INT64_MAX, ClientError("ERR numids must be a positive integer"))
+            raw_ids = values[1:]
             if len(raw_ids) < count:
                 raise ClientError("ERR number of IDs doesn't match numids")
-            at += 2 + count
-        elif option == b"RETRYCOUNT" and has_value:
-            retry_count, at = int64(words[at + 1]), at + 2
+        elif option == b"RETRYCOUNT":
+            retry_count = int64(values[0])
             if retry_count < 0:
                 raise ClientError("ERR Invalid RETRYCOUNT value, must be >= 0")
-        elif option == b"FORCE":
-            forces, at = True, at + 1
         else:
-            raise ClientError(f"ERR Unrecognized XNACK option '{printable(words[at])}'")
+            forces = True
     if not raw_ids:
         raise ClientError("ERR syntax error, expected IDS keyword")
     return strict_ids(raw_ids), retry_count, forces
+
+
+def _unrecognized(word: bytes) -> ClientError:
+    return ClientError(f"ERR Unrecognized XNACK option '{printable(word)}'")

@@ -5,7 +5,7 @@ more than one lookup each. Parts of strings are in `string_ranges`, single bits 
 """
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import (
@@ -13,6 +13,7 @@ from makoredis.commands.arguments import (
     NAN_OR_INFINITY,
     NOT_A_FLOAT,
     SYNTAX_ERROR,
+    each_option,
     fits_int64,
     int64,
     ranged,
@@ -34,6 +35,8 @@ OVERFLOW = ClientError("ERR increment or decrement would overflow")
 DECREMENT_OVERFLOW = ClientError("ERR decrement would overflow")
 _BAD_KEY_COUNT = ClientError("ERR invalid numkeys value")
 _KEY_COUNT_WRONG = ClientError("ERR wrong number of key-value pairs")
+_SET_OPTIONS: Final = {b"GET": 0, b"NX": 0, b"XX": 0, b"KEEPTTL": 0, **dict.fromkeys(KEYWORDS | COMPARISONS, 1)}
+_GETEX_OPTIONS: Final = {b"PERSIST": 0, **dict.fromkeys(KEYWORDS, 1)}
 
 
 @command("GET", "Returns the string value of a key.")
@@ -107,22 +110,16 @@ def _parse_set_options(options: tuple[bytes, ...]) -> tuple[bytes, bytes, bytes,
     was given."""
     keyword = expiry = condition = operand = b""
     wants_old = False
-    at = 0
-    while at < len(options):
-        option = options[at].upper()
-        at += 1
-        if option == b"GET":
+    for option, values in each_option(options, _SET_OPTIONS):
+        value = values[0] if len(values) > 0 else b""
+        if option in KEYWORDS or option == b"KEEPTTL":
+            if keyword not in (b"", option):
+                raise SYNTAX_ERROR
+            keyword, expiry = option, value
+        elif option == b"GET":
             wants_old = True
-        elif option in (b"NX", b"XX") and condition in (b"", option):
-            condition = option
-        elif option == b"KEEPTTL" and keyword in (b"", option):
-            keyword = option
-        elif option in KEYWORDS and keyword in (b"", option) and at < len(options):
-            keyword, expiry = option, options[at]
-            at += 1
-        elif option in COMPARISONS and condition in (b"", option) and at < len(options):
-            condition, operand = option, options[at]
-            at += 1
+        elif condition in (b"", option):
+            condition, operand = option, value
         else:
             raise SYNTAX_ERROR
     return keyword, expiry, condition, operand, wants_old
@@ -199,18 +196,10 @@ def getex(access: Access, key: bytes, *options: bytes) -> bytes | None:
 def _parse_getex_options(options: tuple[bytes, ...]) -> tuple[bytes, bytes]:
     """Returns the keyword (empty = none; given twice, the last counts) and its argument."""
     keyword = expiry = b""
-    at = 0
-    while at < len(options):
-        option = options[at].upper()
-        at += 1
+    for option, values in each_option(options, _GETEX_OPTIONS):
         if keyword not in (b"", option):
             raise SYNTAX_ERROR
-        if option in KEYWORDS and at < len(options):
-            expiry = options[at]
-            at += 1
-        elif option != b"PERSIST":
-            raise SYNTAX_ERROR
-        keyword = option
+        keyword, expiry = option, values[0] if len(values) > 0 else b""
     return keyword, expiry
 
 

@@ -1,10 +1,9 @@
 """Commands that put JSON values into documents, and remove them."""
 
-from collections.abc import Iterator
 from typing import Final
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import SYNTAX_ERROR, wrong_arity
+from makoredis.commands.arguments import SYNTAX_ERROR, each_option, wrong_arity
 from makoredis.commands.json.arguments import (
     check_copies,
     document,
@@ -40,27 +39,20 @@ def json_set(access: Access, key: bytes, path: bytes, raw: bytes, *options: byte
 def _set_options(options: tuple[bytes, ...]) -> bytes:
     """NX, XX or nothing. FORMAT and FPHA are checked, and mean nothing: numbers always keep their precision."""
     condition = b""
-    words = iter(options)
-    for word in words:
-        option = word.upper()
-        if option in (b"NX", b"XX") and not condition:
+    for option, values in each_option(options, {b"NX": 0, b"XX": 0, b"FORMAT": 1, b"FPHA": 1}, _option_error):
+        if option == b"FORMAT" and values[0].upper() not in _FORMATS:
+            raise ClientError("ERR wrong format")
+        if option == b"FPHA" and values[0].upper() not in _FLOAT_TYPES:
+            raise ClientError("ERR invalid FPHA type")
+        if not values:
+            if condition:
+                raise SYNTAX_ERROR
             condition = option
-        elif option == b"FORMAT":
-            _check(words, _FORMATS, "ERR wrong format")
-        elif option == b"FPHA":
-            _check(words, _FLOAT_TYPES, "ERR invalid FPHA type")
-        else:
-            raise SYNTAX_ERROR
     return condition
 
 
-def _check(words: Iterator[bytes], known: tuple[bytes, ...], error: str) -> None:
-    """Raises: ClientError if the next word is none of those, or missing."""
-    word = next(words, None)
-    if word is None:
-        raise wrong_arity("json.set")
-    if word.upper() not in known:
-        raise ClientError(error)
+def _option_error(word: bytes) -> ClientError:
+    return wrong_arity("json.set") if word.upper() in (b"FORMAT", b"FPHA") else SYNTAX_ERROR
 
 
 def _places(where: Query, found: Document | None, condition: bytes = b"") -> list[Place]:

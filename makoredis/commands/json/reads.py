@@ -6,7 +6,7 @@ from typing import Any, Final
 import msgspec
 
 from makoredis.base.errors import ClientError, ReplyTooLong
-from makoredis.commands.arguments import int64, wrong_arity
+from makoredis.commands.arguments import OTHER, each_option, int64, wrong_arity
 from makoredis.commands.json.arguments import NO_DOCUMENT, NO_PATH, document, json, query, text
 from makoredis.commands.json.path import Query, parse_query
 from makoredis.commands.registry import command
@@ -72,19 +72,15 @@ def _texts(access: Access, values: list[Json]) -> list[bytes]:
 def json_get(access: Access, key: bytes, *options: bytes) -> Reply:
     layout: dict[bytes, bytes] = {}
     paths, reply_format = [], b"STRING"
-    words = iter(options)
-    for word in words:
-        option = word.upper()
-        if option in _OPTIONS:
-            value = next(words, None)
-            if value is None:
+    for option, values in each_option(options, _GET_OPTIONS):
+        if option == b"FORMAT":
+            reply_format = _reply_format(access, values[0])
+        elif option in _SPACINGS:
+            layout[option] = values[0]
+        elif option == OTHER:
+            if values[0].upper() in _GET_OPTIONS and values[0]:
                 raise wrong_arity("json.get")
-            if option == b"FORMAT":
-                reply_format = _reply_format(access, value)
-            else:
-                layout[option] = value
-        elif option != b"NOESCAPE":
-            paths.append(word)
+            paths.append(values[0])
     queries = [parse_query(text(path)) for path in paths or [b"."]]
     found = document(access, key)
     if found is None:
@@ -105,7 +101,8 @@ def json_get(access: Access, key: bytes, *options: bytes) -> Reply:
     return _laid_out(access, b"{%b}" % b",".join(members), layout)
 
 
-_OPTIONS: Final = (b"INDENT", b"NEWLINE", b"SPACE", b"FORMAT")
+_SPACINGS: Final = (b"INDENT", b"NEWLINE", b"SPACE")
+_GET_OPTIONS: Final = {**dict.fromkeys(_SPACINGS, 1), b"FORMAT": 1, b"NOESCAPE": 0, OTHER: 1}
 
 
 def _reply_format(access: Access, word: bytes) -> bytes:
@@ -142,7 +139,7 @@ def _laid_out(access: Access, text: bytes, layout: dict[bytes, bytes]) -> bytes:
     """A text with INDENT, NEWLINE and SPACE where they belong, if any was given."""
     if not layout:
         return text
-    indent, newline, space = [layout.get(part, b"") for part in _OPTIONS[:3]]
+    indent, newline, space = [layout.get(part, b"") for part in _SPACINGS]
 
     def replace(found: "re.Match[bytes]") -> bytes:
         token = found[0]

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import double, int64, ranged, wrong_arity
+from makoredis.commands.arguments import OTHER, REST, double, each_option, int64, ranged, wrong_arity
 from makoredis.commands.module_values import check_table_size, exceeds_maxmemory, existing, get
 from makoredis.commands.publishing import publish
 from makoredis.commands.registry import command
@@ -111,32 +111,32 @@ def _insert_options(words: tuple[bytes, ...], options: _Options) -> tuple[_Optio
     Returns: what they say, and the items behind them.
     Raises: ClientError when one is malformed.
     """
-    at = 0
-    while at < len(words):
-        name = words[at].lower()
-        at += 1
-        if name.startswith(b"i"):
-            break
-        if name.startswith(b"n"):
-            if name[2:3] == b"c":
-                options.creates = False
-            else:
-                options.scales = False
-            continue
-        if not name.startswith((b"e", b"c")):
+    counts = {b"ITEMS": REST, b"NOCREATE": 0, b"NONSCALING": 0, b"ERROR": 1, b"EXPANSION": 1, b"CAPACITY": 1, OTHER: 1}
+    for option, values in each_option(words, counts, name_of=_insert_option):
+        if option == b"ITEMS" and values:
+            return options, values
+        if option == b"NOCREATE":
+            options.creates = False
+        elif option == b"NONSCALING":
+            options.scales = False
+        elif option == b"ERROR":
+            options.error_rate = _error_rate(values[0])
+        elif option == b"EXPANSION":
+            options.expansion = ranged(values[0], 0, _EXPANSION_MAX, ClientError("Bad expansion"))
+        elif option == b"CAPACITY":
+            options.capacity = ranged(values[0], 1, _CAPACITY_MAX, ClientError("Bad capacity"))
+        elif option == OTHER and not _insert_option(values[0]):
             raise ClientError("Unknown argument received")
-        if at == len(words):
-            break
-        if name.startswith(b"er"):
-            options.error_rate = _error_rate(words[at])
-        elif name.startswith(b"e"):
-            options.expansion = ranged(words[at], 0, _EXPANSION_MAX, ClientError("Bad expansion"))
-        else:
-            options.capacity = ranged(words[at], 1, _CAPACITY_MAX, ClientError("Bad capacity"))
-        at += 1
-    if at == len(words):
-        raise wrong_arity("BF.INSERT")
-    return options, words[at:]
+    raise wrong_arity("BF.INSERT")
+
+
+def _insert_option(word: bytes) -> bytes:
+    word = word.upper()
+    if word[:1] == b"N":
+        return b"NOCREATE" if word[2:3] == b"C" else b"NONSCALING"
+    if word[:2] == b"ER":
+        return b"ERROR"
+    return {b"I": b"ITEMS", b"E": b"EXPANSION", b"C": b"CAPACITY"}.get(word[:1], OTHER)
 
 
 def _error_rate(word: bytes) -> float:

@@ -2,7 +2,7 @@
 
 from makoredis.base.errors import ClientError
 from makoredis.base.record import record
-from makoredis.commands.arguments import INT64_MAX, int64, ranged, wrong_arity
+from makoredis.commands.arguments import INT64_MAX, OTHER, REST, each_option, int64, ranged, wrong_arity
 from makoredis.commands.module_values import check_table_size, exceeds_maxmemory, existing, get
 from makoredis.commands.publishing import publish
 from makoredis.commands.registry import command
@@ -113,25 +113,20 @@ def _insert_many(
 ) -> Reply:
     """Tells options apart by their first letters, as the module does."""
     capacity, creates = access.space.config.filters.cf_initial_size, True
-    at = 0
-    while at < len(words):
-        letter = words[at][:1].lower()
-        at += 1
-        if letter == b"i":
-            break
-        if letter == b"n":
+    counts = {b"I": REST, b"N": 0, b"C": 1, OTHER: 1}
+    for letter, values in each_option(words, counts, name_of=lambda word: word[:1].upper()):
+        if letter == b"I" and values:
+            value = _to_insert(access, key, capacity, creates=creates)
+            return _insert(access, key, value, values, outcomes, is_unique=is_unique)
+        if letter == b"N":
             creates = False
-        elif letter != b"c":
-            raise ClientError("Unknown argument received")
-        elif at < len(words):
-            capacity = int64(words[at], ClientError("Bad capacity"))
+        elif letter == b"C":
+            capacity = int64(values[0], ClientError("Bad capacity"))
             if not _CAPACITY_MIN <= capacity <= _CAPACITY_MAX:
                 raise ClientError(f"Capacity must be in the range [cf-bucket-size * 2, {_CAPACITY_MAX}]")
-            at += 1
-    if at == len(words):
-        raise wrong_arity(name)
-    value = _to_insert(access, key, capacity, creates=creates)
-    return _insert(access, key, value, words[at:], outcomes, is_unique=is_unique)
+        elif letter == OTHER and values[0][:1].upper() != b"C":
+            raise ClientError("Unknown argument received")
+    raise wrong_arity(name)
 
 
 def _sub_filters_max(access: Access) -> int:

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import each_option, int64, unsigned
+from makoredis.commands.arguments import REST, each_option, int64, unsigned
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.session import Session
@@ -20,7 +20,7 @@ TIMEOUT_MS_MAX = 24 * 86_400_000
 """A socket cannot wait for 25 days."""
 MIGRATIONS_MAX = 16
 """At a time; each has a thread and its keys' payloads in memory."""
-_OPTIONS = {b"COPY": 0, b"REPLACE": 0, b"AUTH": 1, b"AUTH2": 2, b"KEYS": -1}
+_OPTIONS = {b"COPY": 0, b"REPLACE": 0, b"AUTH": 1, b"AUTH2": 2, b"KEYS": REST}
 _NEEDS_EMPTY_KEY = ClientError("ERR When using MIGRATE KEYS option, the key argument must be set to the empty string")
 
 

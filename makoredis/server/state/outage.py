@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from makoredis.base.errors import ClientError
+from makoredis.commands.arguments import OTHER, REST, each_option
 from makoredis.commands.table import CommandRow
 from resp.numbers import parse_double, parse_integer
 from resp.replies import Error
@@ -53,9 +54,8 @@ def blocking_seconds(row: CommandRow, argv: Sequence[bytes]) -> float | None:
 
 def _block_option(argv: Sequence[bytes]) -> float | None:
     """Options come in any order, and a group or consumer may have an option's name."""
-    at, milliseconds = 1, None
-    while at < len(argv) - 1 and (word := argv[at].upper()) != b"STREAMS":
-        if word == b"BLOCK":
-            milliseconds = parse_integer(argv[at + 1])
-        at += 3 if word == b"GROUP" else 1
+    milliseconds = None
+    for option, values in each_option(tuple(argv[1:]), {b"BLOCK": 1, b"GROUP": 2, b"STREAMS": REST, OTHER: 1}):
+        if option == b"BLOCK":
+            milliseconds = parse_integer(values[0])
     return None if milliseconds is None else milliseconds / 1000

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from makoredis.commands.arguments import OTHER, each_option
 from makoredis.commands.table import CommandRow, KeySpec
 from makoredis.server.users.selector import READ, WRITE
 
@@ -37,9 +38,6 @@ def channels_of(row: CommandRow, argv: Sequence[bytes]) -> tuple[range, bool]:
 
 def sort_options_by_other_keys(argv: Sequence[bytes]) -> Iterator[str]:
     """The options of SORT that read keys which the request doesn't name: BY with a pattern, GET."""
-    at = 2
-    while at < len(argv) - 1:
-        word = argv[at].upper()
-        if word == b"GET" or (word == b"BY" and b"*" in argv[at + 1]):
-            yield word.decode()
-        at += {b"LIMIT": 3, b"GET": 2, b"BY": 2, b"STORE": 2}.get(word, 1)
+    for option, values in each_option(tuple(argv[2:]), {b"LIMIT": 2, b"GET": 1, b"BY": 1, b"STORE": 1, OTHER: 1}):
+        if option == b"GET" or (option == b"BY" and b"*" in values[0]):
+            yield option.decode()
