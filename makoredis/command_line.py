@@ -59,7 +59,7 @@ from makoredis.storage.bad_sectors import zero_unreadable_pages
 from makoredis.storage.directory import MEMBER_FILE, Intent, keeping_owner, read_intent, worker_directories
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import FORMAT_VERSION
-from makoredis.version import VERSION, build_kind
+from makoredis.version import VERSION, build_kind, build_warning
 
 _VERSIONS = (
     f"makoredis {VERSION} (peer protocol {PROTOCOL_VERSION}, disk format {FORMAT_VERSION}, feature level {LEVEL_MAX})"
@@ -112,6 +112,8 @@ def main(arguments: list[str] | None = None) -> int:
     # As redis-server: whoever closes the terminal stops nothing by it.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     zero_unreadable_pages()
+    if arguments is None:  # this process is the server, whose first line may come long before it is ready
+        console.Console.first_remark = build_warning()
     if os.getpid() == 1:  # it gets no signal that it has no handler for, so it could not be stopped while it loads
         signal.signal(signal.SIGTERM, lambda number, frame: os._exit(128 + number))
     try:

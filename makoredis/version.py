@@ -17,5 +17,5 @@ def build_kind() -> str:
 
 
 def build_warning() -> str:
-    """Returns the part of a server's first log line that says that it is uncompiled; empty for a compiled one."""
+    """Returns the remark on an uncompiled server for its first line and its `ready on` line; otherwise nothing."""
     return "; uncompiled, so several times slower" * (build_kind() == "uncompiled")

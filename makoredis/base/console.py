@@ -35,6 +35,8 @@ class Console:
     """Where lines go without a file."""
     label = ""
     """Before each text, where several processes share the log."""
+    first_remark = ""
+    """The next line gets this at its end, unless it has it already."""
     is_quiet = False
     """Whether what is only for information is left out."""
     is_silent = False
@@ -70,6 +72,7 @@ def announce(text: str) -> None:
 
 def say(text: str) -> None:
     """One line as it is."""
+    text, Console.first_remark = text + Console.first_remark * (Console.first_remark not in text), ""
     if Console.lost_count and _write(line("warning", f"{Console.lost_count:,} lines of this log could not be written")):
         Console.lost_count = 0
     if Console.lost_count or not _write(text):

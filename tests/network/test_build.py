@@ -47,6 +47,15 @@ def test_sources_say_that_they_are_uncompiled() -> None:
     assert output_of(sys.executable, "-m", "makoredis", "--version").endswith(", uncompiled\n")
 
 
+def test_the_first_line_says_so_even_if_it_is_a_warning(tmp_path: Path) -> None:
+    (tmp_path / "redis.conf").write_text(f"port 0\nunixsocket {tmp_path}/s\ndir {tmp_path}\nactivedefrag yes\n")
+    command = [sys.executable, "-m", "makoredis", tmp_path / "redis.conf"]
+    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True) as server:
+        line = server.stdout.readline()
+        server.kill()
+    assert "ready on" not in line and "uncompiled" in line
+
+
 def test_info_and_version_say_whether_compiled_modules_are_loaded(makoredis_server: ServerProcess) -> None:
     is_compiled = "/resp/hot__mypyc" in Path(f"/proc/{makoredis_server.pid}/maps").read_text()
     expected = "compiled" if is_compiled else "uncompiled"
