@@ -24,10 +24,12 @@ def asker(port, password=None):
 
 
 class Deployment:
-    """Its Sentinels call the master `m`, and take it for down after half a second."""
+    """Its Sentinels call the master `m`, and take it for down after half a second. With an authority, all use TLS."""
 
-    def __init__(self, folder, *, replicas=1, sentinels=2, password=None, program="redis-server"):
+    def __init__(self, folder, *, replicas=1, sentinels=2, password=None, program="redis-server", authority=None):
         self.folder, self.password, self.program, self.processes = folder, password, program, {}
+        self.tls = {} if authority is None else authority.client_options(None)
+        self.tls_files = {} if authority is None else authority.parameters("redis")
         self.master, *others = free_ports(1 + replicas + sentinels)
         self.replicas, self.sentinels = others[:replicas], others[replicas:]
 
@@ -47,12 +49,20 @@ class Deployment:
         self.processes[port].kill()
         self.processes[port].wait()
 
+    def restart(self, port):
+        self.kill(port)
+        self.processes[port] = subprocess.Popen(self.processes[port].args, stdout=subprocess.DEVNULL)
+        wait_for(self.client(port).ping, "it answers again")
+
     def client(self, port):
-        return redis.Redis(port=port, password=self.password, retry=None)
+        return redis.Redis(port=port, password=self.password, retry=None, **self.tls)
 
     def _start(self, port, lines, *options):
         folder = self.folder / str(port)
         folder.mkdir(parents=True)
+        if self.tls:
+            lines = [*lines, "port 0", f"tls-port {port}", "tls-auth-clients no", "tls-replication yes"]
+            lines += map(" ".join, self.tls_files.items())
         (folder / "redis.conf").write_text("\n".join(["bind 127.0.0.1", f"port {port}", f"dir {folder}", *lines, ""]))
         command = [self.program, folder / "redis.conf", *options]
         self.processes[port] = subprocess.Popen(command, stdout=subprocess.DEVNULL)
@@ -75,5 +85,5 @@ class Deployment:
             wait_for(lambda port=port: self._knows_all(port), "a Sentinel knows the others")
 
     def _knows_all(self, port):
-        facts = redis.Redis(port=port, retry=None).sentinel_master("m")
+        facts = redis.Redis(port=port, retry=None, **self.tls).sentinel_master("m")
         return (facts["num-slaves"], facts["num-other-sentinels"]) == (len(self.replicas), len(self.sentinels) - 1)

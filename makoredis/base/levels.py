@@ -27,6 +27,9 @@ SCRIPT_REPORTS: Final = 11
 PREPARED_SOURCES: Final = 11
 """Before a backup, the other nodes that it reads from also drop what they have kept of deleted values."""
 
+WAY_BACK: Final = 11
+"""A standby's mark can name the Redis that has taken over."""
+
 LEVEL_MAX: Final = 11
 """CONTRIBUTING.md says how to add a level."""
 

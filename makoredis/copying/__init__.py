@@ -1,5 +1,6 @@
 """Copies data into and out of a running cluster. Each folder imports only those below it.
 
+* `to_redis`: the way back, on which a Redis takes the data and the clients
 * `standby`: a cluster that follows another one
 * `feed`: the change feed, and Redis as a replica
 * `from_redis`: imports, exports, and the takeover of a running Redis

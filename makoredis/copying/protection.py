@@ -8,7 +8,7 @@ from typing import Any, cast
 from makoredis.base.record import record
 from makoredis.client.cluster import LIST_SECONDS, REFUSALS, ClusterClient, retried
 from makoredis.client.wire import Address, Failed, Refused, Wire, shown
-from makoredis.server.users.selector import BadRule
+from makoredis.server.users.selector import UNKNOWN_NAME, BadRule
 from makoredis.server.users.user import DEFAULT, User, join_selectors, user_from
 from resp.replies import Error
 
@@ -86,13 +86,20 @@ def default_user(address: Address) -> User | None:
 
 
 def listed_user(line: bytes) -> User:
-    """Parses a line of ACL LIST. Redis 6.0 has no rules on channels, and allows them all. Raises: Failed."""
+    """Parses a line of ACL LIST. Redis 6.0 has no rules on channels, and allows them all.
+
+    A rule on a command that makoredis lacks decides nothing here. Redis 6 lists some that nobody has typed.
+
+    Raises: Failed.
+    """
     _, name, *words = line.split(b" ")
     user = User(name, allows_all_channels=not any(word[:1] == b"&" or word == b"resetchannels" for word in words))
     for rule in join_selectors(words):
         try:
             user.apply(rule, allows_all_channels=False)
         except BadRule as error:
+            if str(error) == UNKNOWN_NAME and rule[:1] in b"+-" and rule[1:2] != b"@":
+                continue
             remedy = "change it at the source, or create the users yourself"
             raise Failed(f"the rule {shown(rule)} of the user {shown(name)} is refused: {error}; {remedy}") from None
     return user

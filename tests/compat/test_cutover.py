@@ -2,18 +2,25 @@
 
 import re
 import signal
+import socket
 import subprocess
 import sys
 import threading
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 
 import pytest
 import redis
 from redis.sentinel import Sentinel
 
+from makoredis.client.wire import Address, Failed
+from makoredis.commands.table import TABLE
+from makoredis.copying.cutover import steps, users
+from makoredis.copying.cutover.sentinels import Sentinels
 from tests.certificates import Authority
-from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.processes import wait_for
 from tests.compat.test_follow import following
+from tests.forked_process import start_forked
 from tests.sentinels import Deployment
 from tools.ports import free_ports
 
@@ -83,6 +90,15 @@ def test_the_clients_of_sentinels_move_with_their_logins_and_lose_nothing(new_se
             redis.Redis(port=target.port, retry=None).get("1")
 
 
+WAITS_IN_PAUSE = """
+import sys, time
+from makoredis.admin.tools.follow import main
+from makoredis.copying.cutover.steps import Cutover
+Cutover.demote = lambda self: [(self.renew(), time.sleep(0.1)) for _ in range(600)]
+sys.exit(main(sys.argv[1:]))
+"""
+
+
 def test_after_an_interrupt_in_the_pause_the_old_deployment_goes_on(new_server, tmp_path):
     target, log = new_server().start(), tmp_path / "log"
     with Deployment(tmp_path / "old", sentinels=1) as old:
@@ -92,14 +108,18 @@ def test_after_an_interrupt_in_the_pause_the_old_deployment_goes_on(new_server, 
         with following(source, target, log, "--master-name", "other", port=old.sentinels[0]) as tool:
             assert tool.wait(60) == 1 and "it has 'm'" in log.read_text()
         source.set("held", 1, ex=1000)
-        with following(source, target, log, "--master-name", "m", port=old.sentinels[0]) as tool:
-            wait_for(lambda: target.client().exists("held"), "the key is copied")
-            target.client().client_pause(3000, all=False)  # the release of that deadline waits, in the source's pause
+        words = [f"127.0.0.1:{old.sentinels[0]}", "--master-name", "m", "--port", target.port]
+        log.unlink()
+        tool = start_forked(words, log, program=WAITS_IN_PAUSE)
+        try:
+            wait_for(lambda: "replicating" in log.read_text(), "the keys are there")
             tool.send_signal(signal.SIGINT)
             wait_for(lambda: source.info("clients")["blocked_clients"], "the Sentinel's PUBLISH is paused")
             assert down_after(old) == {60_000}
             tool.send_signal(signal.SIGINT)
             assert tool.wait(60) == 1 and "the old deployment goes on" in log.read_text()
+        finally:
+            tool.kill()
         assert sentinel.discover_master("m") == ("127.0.0.1", old.master) and down_after(old) == {500}
         assert sentinel.master_for("m", socket_timeout=2).set("key", 1)
 
@@ -118,7 +138,8 @@ def test_a_redis_without_sentinels_is_cut_over_if_the_tool_may(new_server, tmp_p
             tool.send_signal(signal.SIGINT)
             assert tool.wait(60) == 0, log.read_text()
         assert acknowledged == [*map(int, target.client().lrange("ledger", 0, -1))]
-        assert old.client(old.master).info()["role"] == "slave"
+        old.restart(old.master)
+        assert old.client(old.master).info()["role"] == "slave" and "restart" not in log.read_text()
 
 
 KILLED_AT = """
@@ -166,14 +187,146 @@ def test_a_redis_that_would_take_writes_as_a_replica_is_refused(new_server, tmp_
         assert source.info()["role"] == "master" and source.set("key", 1)
 
 
-def test_plain_clients_of_sentinels_are_not_sent_to_a_tls_port(tmp_path):
-    (port,), log = free_ports(1), tmp_path / "log"
-    parameters = Authority(tmp_path / "ca").parameters() | {"tls-auth-clients": "no"}
-    new = Cluster(tmp_path / "new", 1, labels=[{"tls_port": port}], parameters=parameters, disk_ballast_bytes=0)
-    with new.start(), Deployment(tmp_path / "old", replicas=0, sentinels=1) as old:
-        target = new[1]
+def cut_over(source, target, log, *options, port=0):
+    """Returns the exit status and the output of a takeover into a target without other data."""
+    with following(source, target, log, *options, port=port, keeps_others=False) as tool:
+        if tool.poll() is None:
+            tool.send_signal(signal.SIGINT)
+        return tool.wait(60), log.read_text()
+
+
+def with_tls(new_server, authority, parameters):
+    """Returns a running server whose `port` is the plain one, and its TLS port."""
+    plain, port = free_ports(2)
+    server = new_server(parameters=authority.parameters() | parameters | {"tls-port": port}, port=plain).start()
+    server.port = plain
+    return server, port
+
+
+def test_plain_clients_of_sentinels_get_the_plain_port_of_a_tool_with_tls(new_server, tmp_path):
+    (target, port), log = with_tls(new_server, Authority(tmp_path / "ca"), {"tls-auth-clients": "no"}), tmp_path / "log"
+    with Deployment(tmp_path / "old", replicas=0, sentinels=1) as old:
         source, options = old.client(old.master), ("--master-name", "m", "--port", str(port), "--tls", "--insecure")
-        source.set("key", 1)
-        with following(source, target, log, *options, port=old.sentinels[0]) as tool:
-            assert tool.wait(60) == 1 and "name the target's plain port" in log.read_text()
-        assert source.set("key", 2) and down_after(old) == {500} and not target.client().dbsize()
+        assert cut_over(source, target, log, *options, port=old.sentinels[0])[0] == 0, log.read_text()
+        assert Sentinel([("127.0.0.1", old.sentinels[0])]).discover_master("m") == ("127.0.0.1", target.port)
+
+
+def test_sentinels_that_could_not_use_the_target_stop_the_takeover(new_server, tmp_path):
+    target, port = with_tls(new_server, Authority(tmp_path / "ca"), {"tls-auth-clients": "no"})
+    ours, log, theirs = target.client(), tmp_path / "log", Authority(tmp_path / "theirs")
+    with Deployment(tmp_path / "old", replicas=0, sentinels=1, authority=theirs) as old:
+        source, sentinel = old.client(old.master), old.client(old.sentinels[0])
+        options = (
+            "--master-name",
+            "m",
+            "--port",
+            str(port),
+            "--tls",
+            "--insecure",
+            "--source-tls",
+            "--source-insecure",
+        )
+
+        def refusal():
+            status, output = cut_over(source, target, log, *options, port=old.sentinels[0])
+            assert (
+                status == 1 and source.set("key", 1) and not ours.dbsize() and [*sentinel.sentinel_masters()] == ["m"]
+            )
+            return output
+
+        assert "its tls-ca-cert-file has the new master's authority" in refusal()
+        ours.config_set(*(word for pair in theirs.parameters().items() for word in pair))
+        source.execute_command("ACL SETUSER watcher on >own &* +@all")
+        sentinel.execute_command("SENTINEL SET m auth-user watcher auth-pass own")
+        source.client_kill_filter(_type="normal")
+        wait_for(lambda: any(each["user"] == "watcher" for each in source.client_list()), "the Sentinel logs in")
+        ours.execute_command("ACL SETUSER watcher on >other &* +@all")
+        assert "'watcher' is connected, and could not log in" in refusal()
+        ours.execute_command("ACL SETUSER watcher >own -ping")
+        assert "the Sentinels would take" in refusal()
+
+
+def test_the_sentinels_get_an_address_at_which_the_target_listens(new_server, tmp_path, monkeypatch):
+    target = Address("both.test", new_server().start().port, "default", "")
+    resolve = socket.getaddrinfo
+
+    def with_two_addresses(host, *rest):
+        hosts = ["127.0.0.2", "127.0.0.1"] if host == "both.test" else [host]
+        return [found for each in hosts for found in resolve(each, *rest)]
+
+    monkeypatch.setattr(socket, "getaddrinfo", with_two_addresses)
+    with Deployment(tmp_path / "old", replicas=0, sentinels=1) as old:
+        sentinels = Sentinels(Address("127.0.0.1", old.sentinels[0], "default", ""), "m")
+        sentinels.check(lambda facts: True)
+        assert steps._reachable(target, sentinels).host == "127.0.0.1"
+        with pytest.raises(Failed, match="clients cannot reach the new master"):
+            steps._reachable(replace(target, host="127.0.0.2"), sentinels)
+
+
+def test_a_rehearsal_leaves_the_old_deployment_as_it_was(new_server, tmp_path):
+    target, log = new_server().start(), tmp_path / "log"
+    with Deployment(tmp_path / "old", sentinels=1) as old:
+        source, sentinel = old.client(old.master), old.client(old.sentinels[0])
+
+        def state():
+            files = [{*re.findall(r"(?m)^\w.*", path.read_text())} for path in sorted(old.folder.glob("*/redis.conf"))]
+            return files, source.config_get(), source.acl_list(), len(sentinel.sentinel_slaves("m"))
+
+        before = state()
+        with following(source, target, log, "--master-name", "m", "--users", port=old.sentinels[0]) as tool:
+            wait_for(lambda: source.info()["connected_slaves"] == 2, "the tool is listed")
+            count = source.info("commandstats")["cmdstat_subscribe"]["calls"]
+            source.client_kill_filter(_type="normal"), source.client_kill_filter(_type="pubsub")
+            sentinel.execute_command("SENTINEL", "DEBUG", "INFO-PERIOD", 10)
+            wait_for(lambda: source.info("commandstats")["cmdstat_subscribe"]["calls"] > count, "it is back")
+            wait_for(lambda: sentinel.sentinel_master("m")["info-refresh"] < 100, "the Sentinel has read the replicas")
+            tool.send_signal(signal.SIGTERM)
+            assert tool.wait(60) == 1
+        assert state() == before and source.set("key", 1)
+
+
+def test_the_parameters_of_the_applications_move_or_stop_the_takeover(new_server, tmp_path):
+    target, log = new_server().start(), tmp_path / "log"
+    with Deployment(tmp_path / "old", replicas=0, sentinels=0) as old:
+        source, ours = old.client(old.master), target.client()
+        source.config_set("notify-keyspace-events", "Egx", "maxmemory-policy", "volatile-lru", "maxmemory", "1gb")
+        source.config_set("proto-max-bulk-len", "1gb", "set-max-intset-entries", 7, "hash-max-listpack-value", 9)
+        ours.config_set("notify-keyspace-events", "Kl", "hash-max-listpack-value", 11)
+        for name, value in ("maxmemory", "2gb"), ("proto-max-bulk-len", "2gb"):
+            status, output = cut_over(source, target, log, "--cut-over")
+            assert status == 1 and f"`{name} 1073741824`" in output and source.set("key", 1)
+            ours.config_set(name, value)
+        status, output = cut_over(source, target, log, "--cut-over")
+        assert status == 0 and "keeps its `hash-max-listpack-value 11`" in output
+        assert {*ours.config_get("notify-keyspace-events")["notify-keyspace-events"]} == {*"EgxKl"}
+        wanted = {"maxmemory-policy": "volatile-lru", "set-max-intset-entries": "7", "shows-cluster": "except-info"}
+        assert ours.config_get(*wanted) == wanted and ours.info()["maxmemory"] == 2 << 30
+
+
+def test_the_users_never_replace_the_login_of_the_tool(new_server, tmp_path, monkeypatch):
+    log, authority = tmp_path / "log", Authority(tmp_path / "ca")
+    target, port = with_tls(new_server, authority, {"tls-auth-clients-user": "CN", "requirepass": "ours"})
+    certificate, key = authority.issue("admin")
+    target.client(password="ours").execute_command("ACL SETUSER admin on >ours ~* &* +@all")
+    with Deployment(tmp_path / "old", replicas=0, sentinels=0, password="theirs") as old:
+        source = old.client(old.master)
+        source.execute_command("ACL SETUSER admin on >theirs +get")
+        monkeypatch.setenv("REDISCLI_AUTH", "theirs")
+        status, output = cut_over(source, target, log, "--users", "--password", "ours")
+        assert status == 1 and "create an administrator there" in output and target.client(password="ours").ping()
+        by_certificate = ("--port", str(port), "--tls", "--insecure", "--cert", certificate, "--key", key)
+        for login in ("--user", "admin", "--password", "ours"), by_certificate:
+            assert cut_over(source, target, log, "--users", *login)[0] == 0, log.read_text()
+            assert (
+                target.client(username="admin", password="ours").flushall() and target.client(password="theirs").ping()
+            )
+
+
+def test_the_derived_rules_of_redis_6_give_no_more_rights(monkeypatch):
+    line = b"user app on nopass ~* &* -@all +@string +@keyspace +@list +post -flushall -flushdb -sort +host: -stralgo"
+    monkeypatch.setattr(users, "_lines", lambda source: [line, b"user default on nopass ~* &* +@all"])
+    monkeypatch.setattr(users, "info_of", lambda source: {"redis_version": "6.2.6"})
+    app, default = users.users_of(Address("", 0, "", "")).values()
+    names = ("SET", "DEL", "EXPIRETIME", "FLUSHALL", "SFLUSH", "SORT_RO")
+    assert [name for name in names if not app.check(TABLE[name], [name.encode(), b"key", b"1"])] == [*names[:3]]
+    assert default.is_unrestricted

@@ -9,13 +9,21 @@ from threading import Thread
 
 from makoredis.admin.options import arguments
 from makoredis.admin.tools import feed as feed_commands
+from makoredis.admin.tools import go_back
 from makoredis.admin.tools import standby as standby_commands
 from makoredis.client.wire import Address, Failed, Outcome
 from makoredis.copying.archive import overview
 from makoredis.copying.archive.moments import LATEST
 from makoredis.copying.standby import overview as standby_overview
 
-COMMANDS = ("archive", "archive-status", "full-backup", *standby_commands.COMMANDS, *feed_commands.COMMANDS)
+COMMANDS = (
+    "archive",
+    "archive-status",
+    "full-backup",
+    *standby_commands.COMMANDS,
+    *feed_commands.COMMANDS,
+    go_back.COMMAND,
+)
 _PLACE = arguments.ARCHIVE_FORMS
 
 
@@ -41,6 +49,7 @@ def add_parsers(add: Callable[[str, str], argparse.ArgumentParser], restore_pars
         parser.add_argument("--key-file", metavar="FILE", help="the key that the archive is encrypted with")
     feed_commands.add_parsers(add)
     standby_commands.add_parsers(add)
+    go_back.add_parser(add)
 
 
 def is_meant(options: argparse.Namespace) -> bool:
@@ -62,6 +71,8 @@ def run(address: Address, options: argparse.Namespace) -> Outcome:
         return feed_commands.run(address, options)
     if options.command in standby_commands.COMMANDS:
         return standby_commands.run(address, options)
+    if options.command == go_back.COMMAND:
+        return go_back.run(address, options)
     if options.command == "full-backup":
         return overview.full_backup(address, options.name, options.timeout, waits=not options.no_wait)
     if options.command == "restore" and options.at is None:

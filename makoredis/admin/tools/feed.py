@@ -8,10 +8,10 @@ from makoredis.admin.options import arguments
 from makoredis.admin.options.tls_options import add_options, tls_of
 from makoredis.base.scalars import secret_variable
 from makoredis.client.wire import Address, Outcome
+from makoredis.copying.feed.replica_versions import VERSIONS
 
 COMMANDS = ("changes", "serve-replicas", "wait-replica")
 PASSWORD_VARIABLE = "MAKOREDIS_REPLICA_PASSWORD"
-REPLICA_VERSIONS = ("7.0", "7.2", "7.4", "8.0", "8.8")
 IDLE_MS = 5000
 
 
@@ -39,7 +39,7 @@ def add_parsers(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
     serve.add_argument("--replica-key", metavar="FILE", help="the private key of that certificate")
     serve.add_argument("--replica-cacert", metavar="FILE", help="demand a client certificate signed by this authority")
     version = "the oldest Redis among the replicas (default: 7.0); 8.0 includes its modules"
-    serve.add_argument("--replica-version", choices=REPLICA_VERSIONS, default="7.0", help=version)
+    serve.add_argument("--replica-version", choices=VERSIONS, default="7.0", help=version)
     skip = "leave out what that version cannot take, with a warning, instead of stopping"
     serve.add_argument("--skip-unsupported", action="store_true", help=skip)
     for parser in (changes, serve):
@@ -71,9 +71,12 @@ def run(address: Address, options: argparse.Namespace) -> Outcome:
         replica = Address(host, port, options.redis_user, password, tls_of(options, "redis-"))
         return wait_for_replica(address, replica, options.timeout)
     if options.command == "serve-replicas":
-        from makoredis.copying.feed.replicas import serve  # it loads trio
+        from makoredis.copying.feed.replicas import Options, serve  # it loads trio
 
-        serve(address, options)
+        files = options.replica_cert, options.replica_key, options.replica_cacert
+        limits = options.node_log_max, options.timeout
+        wanted = Options(options.replica_password, options.replica_version, *limits, files, options.skip_unsupported)
+        serve(address, wanted, options.bind, options.listen_port, has_certificate=bool(options.cert))
         return {}
     from makoredis.copying.feed import printing
 

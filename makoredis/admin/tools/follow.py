@@ -36,13 +36,12 @@ def main(arguments: list[str]) -> int:
             sentinels = Sentinels(replace(source, user=options.sentinel_user, password=word), options.master_name)
             source = sentinels.master(source)
         cuts_over = options.cut_over or sentinels is not None
-        if options.users and not target.logs_in and source.user == target.user:  # it is about to get that password
-            target = replace(target, password=source.password)
+        if options.users and not (target.logs_in or options.cert) and source.user == target.user:
+            target = replace(target, password=source.password)  # it is about to get that password
         if options.abandon:
             with closing(Target(target)) as client:
                 return abandon(client, source.place)
         replaces, verifies = options.replace, options.verify
-        compare_kinds(source, target)
         with tempfile.TemporaryDirectory(prefix="makoredis-", dir=options.folder) as folder:
             if not (options.resume_only or following.is_meant(source, target)):
                 if len(options.source) > 1 and sentinels is None:
@@ -51,11 +50,14 @@ def main(arguments: list[str]) -> int:
                 if not options.users:
                     _check_protection(source, target)
                 follower.plan(sentinels, cuts_over=cuts_over, copies_users=options.users)
-                return follower.run(replaces=replaces, verifies=verifies, keeps_others=options.keep_others)
+                done = follower.run(replaces=replaces, verifies=verifies, keeps_others=options.keep_others)
+                compare_kinds(source, target)  # the takeover has made them alike where it could
+                return done
             if cuts_over:
                 raise Failed(f"{source.place} is no Redis to cut over from; for a makoredis, use `makoctl switchover`")
             if options.keep_others:
                 raise Failed("--keep-others needs a Redis as the source; a standby has only its source's data")
+            compare_kinds(source, target)
             tempfile.tempdir = options.folder
             copy = following.Following(source, target, Path(folder), options.node_log_max, copies_users=options.users)
             with closing(copy):

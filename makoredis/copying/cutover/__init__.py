@@ -1,8 +1,10 @@
-"""Moves a Redis's clients to the target of `makoredis follow`.
+"""Moves the clients of a Redis to the target of `makoredis follow`. `makoredis.copying.to_redis` moves them back.
 
-* `steps`: stops the Redis's writes and sends its clients away, or lets it go on
+* `steps`: stops the old master's writes and sends its clients away, or lets it go on
+* `to_makoredis`: the two sides of a takeover
+* `redis_role`: demotes and promotes a Redis
 * `guard`: ends a cut-over whose tool was killed
-* `sentinels`: finds the master, holds failovers, and announces the target
-* `users`: copies the logins
+* `sentinels`: finds the master, holds failovers, and announces the new one
+* `users`: copies and compares the logins
 * `parameters`: the settings that applications depend on
 """

@@ -12,11 +12,12 @@ from makoredis.client.progress import write_quietly
 class Stage(IntEnum):
     """This is how far the tool may have come."""
 
-    PAUSED = 0
-    DEMOTED = 1
-    COMMITTED = 2
-    """The target's mark is cleared."""
-    ENDED = 3
+    BEGUN = 0
+    PAUSED = 1
+    DEMOTED = 2
+    COMMITTED = 3
+    """The new master has every write, and may take more."""
+    ENDED = 4
 
 
 class Guard:
@@ -31,7 +32,7 @@ class Guard:
                 os.setsid()
                 os.close(self._pipe)
                 with open(reading, "rb") as pipe:
-                    stage = Stage(max(pipe.read(), default=Stage.PAUSED))
+                    stage = Stage(max(pipe.read(), default=Stage.BEGUN))
                 if stage is not Stage.ENDED:
                     write_quietly(sys.stderr, f"makoredis: killed during the cut-over; {end_cutover(stage)}\n")
             finally:

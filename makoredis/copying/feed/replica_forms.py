@@ -23,6 +23,7 @@ from makoredis.data.rdb.encode_stream import crashes_redis_8_8
 from makoredis.data.rdb.payload import dump, restore
 from makoredis.data.values import Array, Hash, ModuleValue, Stream, Value
 from makoredis.search.catalog import name_of_entry
+from makoredis.server.state.standby import RECEIPT_CHANNEL
 from makoredis.server.transfer.rdb_file import Key, keys_in_memory, write_file
 from resp.encode import encode_command
 
@@ -32,8 +33,6 @@ WARNINGS_MAX = 1000
 """Keys that are named in a warning each."""
 DATABASES_DEFAULT = 16
 """Of Redis."""
-RECEIPT_CHANNEL = b"__makoredis__:wait-replica"
-"""A message on it reaches the replica as a `Receipt`."""
 _VECTOR_COMMANDS = ("VADD", "VREM", "VSETATTR")
 _STREAM_COMMANDS = ("XNACK", "XCFGSET", "XIDMPRECORD")
 _STREAM_FEATURES = "a stream's idempotent IDs or released entries"

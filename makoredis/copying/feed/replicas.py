@@ -6,23 +6,25 @@ so a partial resynchronization needs no backlog beyond that. A replication id na
 command recognises a replica that has another cluster's data.
 """
 
-import argparse
 import hashlib
 import hmac
 import ipaddress
 import os
 import secrets
 import signal
+import socket
 import ssl
-from collections.abc import Callable
-from contextlib import closing, suppress
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from tempfile import TemporaryFile
+from threading import Event, Thread
 from typing import IO
 
 import trio
 
 from makoredis.base.addresses import address_text
+from makoredis.base.record import record
 from makoredis.client.wire import Address, Failed, Refused, TlsFiles
 from makoredis.copying.archive.archive import Stopped, report
 from makoredis.copying.feed.feed import TEMPORARY_US, DamagedKeys, Feed, OtherCluster, Subscription, Unreachable
@@ -52,6 +54,18 @@ PIECE_BYTES = 1 << 20
 ID_MARK = "3a6b0ed1"
 """A replication id begins with this mark and a digest of its cluster's id. The rest is random."""
 _BROKEN = (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError, EOFError)
+
+
+@record
+class Options:
+    password: str
+    """This is the replicas' `masterauth`."""
+    version: str
+    log_bytes: int
+    patience_seconds: float
+    tls_files: tuple[str | None, str | None, str | None]
+    """These are the certificate, its key, and the authority of the replicas' certificates."""
+    skips_unsupported: bool = False
 
 
 class _Link:
@@ -114,34 +128,48 @@ class _History:
 
 
 class _Master:
-    def __init__(
-        self, address: Address, options: argparse.Namespace, scope: trio.CancelScope, first: Feed, history: str
-    ) -> None:
-        self._id_prefix = _id_prefix(id_of(history))
+    def __init__(self, address: Address, options: Options) -> None:
+        """Raises: Failed, Refused."""
+        with closing(Feed(address, Subscription(), options.patience_seconds, report)) as first:
+            self._id_prefix = _id_prefix(id_of(first.check_cluster()))
         self._last_feed = first
         """It tells a new feed which cluster to accept, and the members in case the first address has died."""
         self._place = address.place
         self.failure: Failed | None = None
-        subscription = Subscription(log_bytes=options.node_log_max, has_messages=True)
-        self._new_feed = partial(Feed, address, subscription, options.timeout, report)
-        self._password = os.fsencode(options.replica_password)
-        self._new_forms = partial(ReplicaForms, options.replica_version, skips=options.skip_unsupported)
-        self._version = options.replica_version
-        self._tls = _tls(options)
-        self._scope = scope
+        subscription = Subscription(log_bytes=options.log_bytes, has_messages=True)
+        self._new_feed = partial(Feed, address, subscription, options.patience_seconds, report)
+        self._password = os.fsencode(options.password)
+        self._new_forms = partial(ReplicaForms, options.version, skips=options.skips_unsupported)
+        self._version = options.version
+        self._tls = _tls(*options.tls_files)
+        self._scope = trio.CancelScope()
         self._histories: dict[str, _History] = {}
         self._failures: dict[tuple[str, bytes], int] = {}
         """By replica, how many full copies it has been sent since it last acknowledged one."""
+
+    async def run(self, listeners: list[trio.SocketListener], until: Callable[[], Awaitable[object]]) -> None:
+        """Serves until something has happened, or `failure` is set."""
+        with self._scope:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self.sweep)
+                nursery.start_soon(trio.serve_listeners, self.serve, listeners)
+                await until()
+                self.stop()
+
+    def check(self) -> None:
+        """Raises the failure that has ended `run`. Any thread may call it."""
+        if self.failure is not None:
+            raise self.failure
 
     def stop(self) -> None:
         for history in self._histories.values():
             history.feed.stop.set()
         self._scope.cancel()
 
-    async def serve(self, socket: trio.SocketStream) -> None:
-        stream = socket if self._tls is None else trio.SSLStream(socket, self._tls.context(), server_side=True)
+    async def serve(self, plain: trio.SocketStream) -> None:
+        stream = plain if self._tls is None else trio.SSLStream(plain, self._tls.context(), server_side=True)
         try:
-            link = _Link(stream, *socket.socket.getpeername()[:2])
+            link = _Link(stream, *plain.socket.getpeername()[:2])
             with trio.fail_after(HANDSHAKE_SECONDS) as limit:
                 id, offset = await self._handshake(link, limit)
         except (*_BROKEN, OSError):
@@ -392,53 +420,61 @@ def _text(group: BaseException) -> str:
     return _text(group.exceptions[0]) if isinstance(group, BaseExceptionGroup) else str(group)
 
 
-def _tls(options: argparse.Namespace) -> TlsFiles | None:
+def _tls(certificate: str | None, key: str | None, authority: str | None) -> TlsFiles | None:
     """Raises: Failed, Refused."""
-    files = [options.replica_cert, options.replica_key, options.replica_cacert]
-    if not any(files):
+    if not (certificate or key or authority):
         return None
-    if not options.replica_cert:
+    if not certificate:
         raise Failed("TLS for replicas needs --replica-cert")
 
     def build() -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.load_cert_chain(options.replica_cert, options.replica_key)
-        if options.replica_cacert:
-            context.load_verify_locations(options.replica_cacert)
+        context.load_cert_chain(certificate, key)
+        if authority:
+            context.load_verify_locations(authority)
             context.verify_mode = ssl.CERT_REQUIRED
         return context
 
-    return TlsFiles(build, files)
+    return TlsFiles(build, (certificate, key, authority))
 
 
-def serve(address: Address, options: argparse.Namespace) -> None:
-    """Returns at SIGINT or SIGTERM. Raises: Failed, Refused."""
-    feed = Feed(address, Subscription(), options.timeout, report)
-    try:
-        history = feed.check_cluster()
-    finally:
-        feed.close()
-    trio.run(_serve, address, options, feed, history)
+def serve(address: Address, options: Options, host: str, port: int, *, has_certificate: bool) -> None:
+    """Returns at SIGINT or SIGTERM. The login at the cluster may be a certificate. Raises: Failed, Refused."""
+    master, place = _Master(address, options), address_text(host, port)
 
-
-async def _serve(address: Address, options: argparse.Namespace, first: Feed, history: str) -> None:
-    place, scope = address_text(options.bind, options.listen_port), trio.CancelScope()
-    master = _Master(address, options, scope, first, history)
-    try:
-        listeners = await trio.open_tcp_listeners(options.listen_port, host=options.bind)
-    except OSError as error:
-        raise Failed(f"cannot listen on {place}: {error.strerror or error}") from None
-    is_local = all(ipaddress.ip_address(each.socket.getsockname()[0]).is_loopback for each in listeners)
-    is_source_open = address.port and not (address.logs_in or getattr(options, "cert", None))
-    if not ((is_local and is_source_open) or options.replica_password or options.replica_cacert):
-        remedy = "give the replicas a masterauth and put it into MAKOREDIS_REPLICA_PASSWORD, or use --replica-cacert"
-        raise Failed(f"anybody who reaches {place} would get all data; {remedy}")
-    with scope, trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(master.sweep)
-            nursery.start_soon(trio.serve_listeners, master.serve, listeners)
+    async def run() -> None:
+        try:
+            listeners = await trio.open_tcp_listeners(port, host=host)
+        except OSError as error:
+            raise Failed(f"cannot listen on {place}: {error.strerror or error}") from None
+        is_local = all(ipaddress.ip_address(each.socket.getsockname()[0]).is_loopback for each in listeners)
+        is_source_open = address.port and not (address.logs_in or has_certificate)
+        if not ((is_local and is_source_open) or options.password or options.tls_files[2]):
+            remedy = (
+                "give the replicas a masterauth and put it into MAKOREDIS_REPLICA_PASSWORD, or use --replica-cacert"
+            )
+            raise Failed(f"anybody who reaches {place} would get all data; {remedy}")
+        with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
             report("info", f"serving replicas on {place}")
-            await anext(signals)
-            master.stop()
-    if master.failure is not None:
-        raise master.failure
+            await master.run(listeners, partial(anext, signals))
+
+    trio.run(run)
+    master.check()
+
+
+@contextmanager
+def serving(address: Address, options: Options, listener: socket.socket) -> Iterator[Callable[[], None]]:
+    """Serves in a thread. It yields a function that raises Failed if that has ended. Raises: Failed, Refused."""
+    master, is_over = _Master(address, options), Event()
+
+    async def run() -> None:
+        listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(listener))]
+        await master.run(listeners, partial(trio.to_thread.run_sync, is_over.wait, abandon_on_cancel=True))
+
+    thread = Thread(target=trio.run, args=(run,), name="replicas", daemon=True)
+    thread.start()
+    try:
+        yield master.check
+    finally:
+        is_over.set()
+        thread.join(HANDSHAKE_SECONDS)

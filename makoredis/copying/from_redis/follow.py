@@ -18,9 +18,11 @@ from types import FrameType
 from makoredis.base.uptime import monotonic
 from makoredis.client.info import info_of
 from makoredis.client.progress import Progress, write_quietly
-from makoredis.client.wire import READ_BYTES, Address, Failed, Refused, Wire, plain
+from makoredis.client.wire import READ_BYTES, Address, Failed, Refused, Wire, Words, plain
+from makoredis.copying.cutover import parameters
 from makoredis.copying.cutover.sentinels import HELLO_CHANNEL, Sentinels, refuse_if_watched, watched
 from makoredis.copying.cutover.steps import Cutover
+from makoredis.copying.cutover.to_makoredis import NewCluster, OldRedis
 from makoredis.copying.cutover.users import user_commands
 from makoredis.copying.from_redis.replay import HistoryWriter, history_parser
 from makoredis.copying.from_redis.replica_feed import ReplicaFeed, ReplicaLink
@@ -69,7 +71,10 @@ class Follower:
         """This is the signal that has ended the following."""
         self._sentinels: Sentinels | None = None
         self._cutover: Cutover | None = None
-        self._copies_users = False
+        self._old: OldRedis
+        self._new: NewCluster
+        self._copies_users = self._keeps_others = False
+        self._notes: set[str] = set()
 
     def plan(self, sentinels: Sentinels | None, *, cuts_over: bool, copies_users: bool) -> None:
         """Chooses how the takeover ends, and proves that it can. It changes nothing. Raises: Failed, Refused."""
@@ -77,13 +82,15 @@ class Follower:
         if sentinels is None:
             refuse_if_watched(self._source)
         if cuts_over:
-            self._cutover = Cutover(self._source, self._replay.target, sentinels)
+            self._old = OldRedis(self._source, sentinels)
+            self._new = NewCluster(self._replay.target, self._source, sentinels)
+            self._cutover = Cutover(self._old, self._new, sentinels)
             self._cutover.check()
             self._target_ms()
         if copies_users:
             user_commands(self._source, self._replay.target, sentinels)
         elif self._cutover is not None:
-            self._cutover.check_login()
+            self._new.check_logins(self._cutover.destination)
 
     def run(self, *, replaces: bool, verifies: bool, keeps_others: bool = False) -> str:
         """Returns what was done, when it was told to stop. Raises: Failed, Refused, OSError."""
@@ -113,13 +120,7 @@ class Follower:
             self._replay.target.close()
 
     def _undo_cutover(self) -> str:
-        if self._cutover is None:
-            return ""
-        handlers = {number: signal.signal(number, signal.SIG_IGN) for number in (signal.SIGINT, signal.SIGTERM)}
-        state = self._cutover.undo()
-        for number, handler in handlers.items():
-            signal.signal(number, handler)
-        return f"{state}; "
+        return "" if self._cutover is None else f"{self._cutover.undo()}; "
 
     def _give_up(self) -> str:
         """Lets the copied keys expire, and records the failure. Returns what the operator has to know."""
@@ -139,9 +140,11 @@ class Follower:
 
     def _take_over(self, *, replaces: bool, verifies: bool, keeps_others: bool) -> str:
         self._claim.prepare(replaces=replaces, keeps_others=keeps_others)
+        self._keeps_others = keeps_others
+        self._parameter_commands()
         self._feed.start(self._keys, self._progress)
         self._claim.note_history(self._feed.history)
-        contents = self._replay.load(self._keys, before_keys=self._copy_users, replaces=replaces)
+        contents = self._replay.load(self._keys, before_keys=self._copy_settings, replaces=replaces)
         self._keys.unlink()
         # A replica passes its master's stream on as it is, so no SELECT comes first.
         self._replay.select(max(0, int(contents.facts.aux.get(b"repl-stream-db", b"0"))))
@@ -168,7 +171,7 @@ class Follower:
         verified = self._verify() if verifies else ""
         if contents.left_out:
             raise Failed(f"{contents.left_out:,} indexes or dictionaries of {self._name} were left out (see above)")
-        self._copy_users()
+        self._copy_settings()
         if self._cutover is None:
             self._check_quiet(quiet_at)
             self._check_copy()
@@ -184,13 +187,23 @@ class Follower:
         if self._claim.may_share_indexes:
             self._replay.indexes.check(self._replay.target)
 
-    def _copy_users(self) -> None:
+    def _parameter_commands(self) -> list[Words]:
+        commands, notes = parameters.for_takeover(
+            self._source, self._replay.target, has_others=self._keeps_others, cuts_over=self._cutover is not None
+        )
+        for note in sorted({*notes} - self._notes):
+            write_quietly(sys.stderr, f"makoredis: warning: {note}\n")
+        self._notes |= {*notes}
+        return commands
+
+    def _copy_settings(self) -> None:
         target = self._replay.target
+        settings.apply(self._parameter_commands(), target)
         if self._copies_users:
             settings.apply(user_commands(self._source, target, self._sentinels), target)
             target.close()  # its login may have changed
         if self._cutover is not None:
-            self._cutover.check_login()
+            self._new.check_logins(self._cutover.destination)
 
     def _cut_over(self, cutover: Cutover) -> None:
         """Does all that takes long before the pause. Returns with a source that refuses writes, and a whole copy."""
@@ -203,6 +216,7 @@ class Follower:
             seconds = HORIZON_SECONDS + round(HORIZON_READINGS * reading)
             held.release_behind(self._replay.target, self._target_ms() + 1000 * seconds, self._apply_received)
         cutover.check()
+        self._new.check_logins(cutover.destination)
         self._check_copy()
         self._close_in()
         cutover.pause()
@@ -214,9 +228,8 @@ class Follower:
             raise Failed("a cuckoo filter had no room for an item; the target's cf-max-expansions may be too low")
         self._check_copy()
         held.release(self._replay.target, cutover.renew)
-        for number in (signal.SIGINT, signal.SIGTERM):  # the rest takes a moment, and must not end halfway
-            signal.signal(number, signal.SIG_IGN)
-        info = cutover.demote()
+        cutover.demote()
+        info = self._old.last_info
         if info["master_replid"] == self._feed.history:
             self._apply_up_to(int(info["master_repl_offset"]))
         if self._replay.has_writers or info["master_replid"] != self._feed.history:

@@ -27,6 +27,8 @@ SILENCE_SECONDS = 60.0
 """A connection that carries nothing for so long is replaced. Redis pings its replicas every 10 s by default."""
 VALKEY_VERSION = b"9.0.0"
 """Valkey sends deadlines of hash fields only to a replica that announces this version or a later one."""
+NO_PORT = b"-1"
+"""Sentinels ignore a replica with an invalid port. They would remember any other one, also after a rehearsal."""
 _TEMPORARY = ("LOADING", "NOMASTERLINK", "BUSY", "MASTERDOWN")
 """Refusals that end by themselves."""
 T = TypeVar("T")
@@ -98,6 +100,7 @@ class ReplicaLink:
             self._check_temporary(f"-{error}")
             raise Refused(f"{self._name}: {error}") from None
         self._socket = Wire(self._source).socket
+        self._ask(b"REPLCONF", b"listening-port", NO_PORT)
         if "master_replid" in info:
             self._ask(b"REPLCONF", b"capa", b"psync2")  # so that +CONTINUE names the new id after a failover
         if "valkey_version" in info:

@@ -50,6 +50,9 @@ def is_meant(source: Address, target: Address) -> bool:
         if not isinstance(reply, Error) or _OF_MAKOREDIS(reply.text):
             return True
     role = _role_of(target)
+    if role is not None and role.mark is not None and role.mark.successor:
+        remedy = "to move again, run `makoctl promote-standby --force`, FLUSHALL and FUNCTION FLUSH there"
+        raise Failed(f"{target.place} is read-only since the Redis at {role.mark.source} has taken over; {remedy}")
     return role is not None and role.mark is not None
 
 

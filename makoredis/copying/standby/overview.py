@@ -12,6 +12,10 @@ def status_lines(status: Outcome) -> list[str]:
     state = "copying" if shown["is_copying"] else "no complete copy"
     if shown.get("is_switching"):
         state = "the switchover is not finished; repeat `makoctl switchover`, or cancel it with `promote-standby` here"
+    if shown["source_history"] == "redis":
+        state = "the way back is not finished; repeat `makoctl go-back`, or cancel it with `promote-standby`"
+    if shown.get("has_successor"):
+        return [f"read-only, because the Redis at {shown['source']} has taken over"]
     if shown["complete_ts"]:
         state = f"{shown['lag_ms'] / 1000:,.1f} s behind, complete up to {moment_text(shown['complete_ts'])}"
     return [f"standby of {shown['source']}: {state}", *user_lines(shown.get("user_differences") or "")]

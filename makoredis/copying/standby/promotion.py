@@ -30,9 +30,12 @@ def run(address: Address, source_login: Address, patience_seconds: float, *, is_
     mark = standby.role.mark
     if mark is None:
         raise Failed(f"{address.place} is not a standby")
+    if mark.successor and not is_forced:
+        raise Failed(f"the Redis at {mark.source} has taken over; --force lets both take writes")
     if mark.is_switching:
         promote(standby)
         text = f"the switchover to {mark.source} is cancelled; this cluster takes writes again, and has lost none"
+        text = f"this cluster takes writes again, and lacks those of {mark.source}" if mark.successor else text
         return {"source": mark.source, "complete_up_to": None, "user_differences": None, "text": text}
     if not is_forced and (mark.is_copying or not stored_position(standby, mark.database)):
         raise Failed(f"the standby has no complete copy of {mark.source}; --force promotes it with what it has")

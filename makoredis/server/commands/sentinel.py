@@ -3,7 +3,7 @@
 The master's name is `sentinel-master-name`, or else the cluster's. Nodes that lead no shard are replicas,
 and so are the replica ports of the others. All nodes are sentinels: they elect a leader among themselves, whatever
 their clients think of them. A standby has no master, so a client that lists the nodes of both clusters goes on to the
-source's.
+source's. After `makoctl go-back`, the master is the Redis that has taken over.
 """
 
 from functools import partial
@@ -45,7 +45,7 @@ _PROBING_CLIENT = b"redisinsight"
 
 @session_command("SENTINEL|GET-MASTER-ADDR-BY-NAME", "Returns the address of the leader of a cluster.")
 def sentinel_get_master_addr_by_name(server: "Server", session: Session, name: bytes) -> Reply:
-    leader, addresses = _nodes(server, session)
+    leader, addresses = _named(server, session)
     if name != _name(server) or leader is None:
         return NULL_ARRAY
     host, port = addresses[leader]
@@ -178,6 +178,13 @@ def _nodes(server: "Server", session: Session) -> tuple[NodeId | None, dict[Node
     return None if is_standby else me, {me: place}
 
 
+def _named(server: "Server", session: Session) -> tuple[NodeId | None, dict[NodeId, tuple[str, int]]]:
+    """Returns `_nodes`, but this node stands for a Redis that has taken over."""
+    (leader, addresses), successor = _nodes(server, session), server.standby.successor()
+    me = server.node.settings.id
+    return (leader, addresses) if successor is None else (me, addresses | {me: successor})
+
+
 def _other_sentinels(server: "Server", session: Session) -> dict[NodeId, tuple[str, int]]:
     """Returns the other nodes' ports of the kind that a client has asked."""
     is_apart = session.port is Port.SENTINEL
@@ -186,7 +193,7 @@ def _other_sentinels(server: "Server", session: Session) -> dict[NodeId, tuple[s
 
 
 def _master(server: "Server", session: Session) -> Map:
-    leader, addresses = _nodes(server, session)
+    leader, addresses = _named(server, session)
     others = b"%d" % len(_other_sentinels(server, session))
     place = ("?", 0) if leader is None else addresses[leader]
     facts = [
@@ -226,5 +233,7 @@ def _state(server: "Server", name: bytes, node: NodeId | None, address: tuple[st
 def _replicas(
     server: "Server", session: Session, leader: NodeId | None, addresses: dict[NodeId, tuple[str, int]]
 ) -> dict[NodeId, tuple[str, int]]:
+    if server.standby.successor() is not None:  # no write arrives here any more
+        return {}
     is_standby = server.standby.mark is not None
     return shown_replicas(server.node, leader, addresses, has_tls=session.has_tls, is_standby=is_standby)

@@ -15,6 +15,7 @@ from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import Wait
 from makoredis.server.settings.model import NO_PAUSE
 from makoredis.server.state.conditions import Conditions
+from makoredis.server.state.standby import RECEIPT_CHANNEL
 from makoredis.server.turn.clock import TurnClock
 from makoredis.server.turn.timer import Timer
 
@@ -113,6 +114,8 @@ class Pause:
         return self.may_write(route, argv)
 
     def may_write(self, route: Route, argv: list[bytes]) -> bool:
+        if route.name == "PUBLISH" and argv[1] == RECEIPT_CHANNEL:
+            return False
         return route.is_write or route.name in _MAY_WRITE or self._may_write_in_script(route.name, argv)
 
     def _may_write_in_script(self, name: str, argv: list[bytes]) -> bool:

@@ -7,6 +7,8 @@ from makoredis.server.state.takeovers import Takeover
 
 STANDBY: Final = b"standby"
 """The key of the shared setting. Its value is an encoded `transfer.standby.Mark`, or None."""
+RECEIPT_CHANNEL: Final = b"__makoredis__:wait-replica"
+"""A message on it reaches a Redis replica as a receipt for all earlier writes. No pause of writes holds it."""
 READ_ONLY: Final = ClientError("READONLY You can't write against a read only replica.")
 NOT_PROMOTED: Final = ClientError("ERR this is a standby; use `makoctl switchover` or `makoctl promote-standby`")
 

@@ -30,6 +30,8 @@ LAG_MS_MAX = 30_000
 FENCED = "ERR this cluster was promoted, or another process follows its source"
 UNKNOWN = -1
 """A mark that was stored below feature level 10 has this in place of its number of recoveries."""
+REDIS_HISTORY = "redis"
+"""The mark of `makoctl go-back` has this history, and the Redis as its source. Nothing follows that source."""
 _READ_BYTES = 1 << 16
 
 
@@ -52,6 +54,8 @@ class Mark(Wire):
     """From the source's users, when `follow` last compared them."""
     recoveries: int = UNKNOWN
     """The standby had been recovered this often when its copy began. A later recovery may have lost writes."""
+    successor: str = ""
+    """This identifies the Redis of `makoctl go-back`, once that has every write and may take more."""
 
 
 class Role(Wire):
@@ -153,12 +157,21 @@ class Standby:
         if self.mark is None or self._conditions.standby_copy() is not None:
             return ""
         facts, source = self.info(), self.mark.source
+        if self.mark.successor:
+            return f"writes are refused, because the Redis at {source} has taken over"
+        if self.mark.history == REDIS_HISTORY:
+            remedy = "if `makoctl go-back` has stopped, repeat it, or cancel it with `makoctl promote-standby`"
+            return f"writes are refused, because the way back to {source} is not finished; {remedy}"
         if self.mark.is_switching:
             return f"writes are refused, because the switchover to {source} is not finished"
         if not facts["standby_complete_ms"]:
             return f"this standby has no complete copy of {source}"
         behind = f"this standby is {facts['standby_lag_ms'] // 1000:,} s behind {source}; see `makoredis follow`"
         return behind if facts["standby_lag_ms"] > LAG_MS_MAX else ""
+
+    def successor(self) -> tuple[str, int] | None:
+        """Returns the address of the Redis that has taken over, which is the master for Sentinel clients."""
+        return self.link()[:2] if self.mark is not None and self.mark.successor else None
 
     def link(self) -> tuple[str, int, bool]:
         """Returns the host and port of a standby's source, and whether its changes arrive."""
@@ -186,6 +199,7 @@ class Standby:
                 (b"source_history", self.mark.history.encode()),
                 (b"is_copying", int(self.mark.is_copying)),
                 (b"is_switching", int(self.mark.is_switching)),
+                (b"has_successor", int(bool(self.mark.successor))),
                 (b"user_differences", self.mark.user_differences.encode() or None),
                 (b"complete_ts", ts or None),
                 (b"lag_ms", lag_ms if ts else None),

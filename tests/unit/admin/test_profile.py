@@ -62,7 +62,7 @@ def test_no_source_gets_the_profiles_login(profile, monkeypatch):
         sources.append((source.user, source.password))
         raise Refused("enough")
 
-    monkeypatch.setattr(follow, "compare_kinds", lambda source, target: stop_at(source))
+    monkeypatch.setattr(follow.following, "is_meant", lambda source, target: stop_at(source))
     monkeypatch.setattr(switchover, "Switchover", lambda source, *rest: stop_at(source))
     monkeypatch.setattr(promotion, "run", lambda address, source, *rest, **more: stop_at(source))
     assert follow.main(["c:6379", "--host", "a"]) == 1
