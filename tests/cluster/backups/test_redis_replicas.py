@@ -13,7 +13,7 @@ from random import Random
 import pytest
 import redis
 
-from makoredis.admin.tools.feed import REPLICA_VERSIONS
+from makoredis.copying.feed.replica_versions import VERSIONS
 from makoredis.data.rdb.payload import restore_libraries
 from tests.certificates import Authority
 from tests.cluster.archiving import ctl
@@ -101,7 +101,7 @@ def own_version(monkeypatch):
     """The option for the Redis on the PATH. The commands have deadlines of fields and arrays only if it takes them."""
     from tests.compat import test_replay_every_write as module
 
-    version = max(each for each in REPLICA_VERSIONS if each <= "{}.{}".format(*ON_THE_PATH))
+    version = max(each for each in VERSIONS if each <= "{}.{}".format(*ON_THE_PATH))
     if version < "7.4":
         monkeypatch.setattr(module, "START", [line for line in module.START if not line.startswith("HPEXPIRE")])
     if version < "8.8":
