@@ -11,7 +11,8 @@ from dataclasses import MISSING, fields
 from pathlib import Path
 from typing import Any
 
-from makoredis.base.config import FileConfig, NodeConfig
+from makoredis.base.config import EXTRA_PORT_KEYS, FileConfig, NodeConfig
+from makoredis.base.ports import PORT_KEYS, PORT_KINDS
 from makoredis.server.config.parameters import ALIASES, PARAMETERS, Parameter
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "configuration.md"
@@ -62,14 +63,7 @@ NODE_KEYS = {
     "host": "Address for clients and peers.",
     "port": "Port for clients.",
     "tls_port": "Port for TLS clients; 0: the value of `tls-port`. With a TLS port, `port: 0` disables the plain port.",
-    "cluster_client_port": "Port that `CLUSTER SLOTS` names, [for cluster clients](shards.md#cluster-clients); "
-    "0: they use `port`.",
-    "cluster_client_tls_port": "The same with TLS; 0: they use `tls_port`.",
-    "cluster_replica_port": "Port at which a master is also listed as a replica; 0: none.",
-    "cluster_replica_tls_port": "The same with TLS.",
-    "sentinel_port": "Port that is [a Sentinel and nothing else](connecting.md#sentinel-clients); 0: the value of "
-    "`sentinel-port`.",
-    "sentinel_tls_port": "The same with TLS.",
+    **{key: text for kind in PORT_KINDS.values() for key, text in zip(kind.keys, (kind.meaning, "The same with TLS."))},
     "peer_port": "Port for the other nodes. Default: `port` + 10000.",
     "http_port": "Port for [metrics, health checks and the console](monitoring.md#metrics-and-health); 0: none.",
     "zone": "Where the node runs, such as a rack or an availability zone. A shard's replicas are spread over zones.",
@@ -84,12 +78,7 @@ NODE_KEYS = {
     "announce_host": "The address announced to clients [behind NAT](connecting.md#behind-nat). Default: `host`.",
     "announce_port": "The port announced to clients. Default: `port`.",
     "announce_tls_port": "The port announced to TLS clients. Default: `tls_port`.",
-    "announce_cluster_client_port": "The port announced to cluster clients. Default: `cluster_client_port`.",
-    "announce_cluster_client_tls_port": "The same with TLS. Default: `cluster_client_tls_port`.",
-    "announce_cluster_replica_port": "Default: `cluster_replica_port`.",
-    "announce_cluster_replica_tls_port": "Default: `cluster_replica_tls_port`.",
-    "announce_sentinel_port": "Default: `sentinel_port`.",
-    "announce_sentinel_tls_port": "Default: `sentinel_tls_port`.",
+    **{f"announce_{key}": f"Default: `{key}`." for key in PORT_KEYS},
     "announce_peer_host": "The address that the other nodes dial. Default: `host`, or `announce_host` if that is "
     "`0.0.0.0` or `::`.",
     "announce_peer_port": "The port that the other nodes dial. Default: `peer_port`.",
@@ -319,10 +308,10 @@ def page() -> str:
 
 
 def _keys(title: str, config: type, meanings: dict[str, str]) -> str:
-    defaults = {field.name: field for field in fields(config)}
+    defaults = {field.name: field.default for field in fields(config)} | dict.fromkeys(EXTRA_PORT_KEYS, 0)
     lines = [f"## {title}", "", "| key | default | meaning |", "|---|---|---|"]
     for name, meaning in meanings.items():
-        lines.append(f"| `{name}` | {_default(defaults[name].default)} | {meaning} |")
+        lines.append(f"| `{name}` | {_default(defaults[name])} | {meaning} |")
     return "\n".join(lines) + "\n"
 
 

@@ -8,12 +8,14 @@ converted by the type of its key.
 import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from makoredis.base import scalars
 from makoredis.base.addresses import DEFAULT_PORT, Address, address_text
 from makoredis.base.ids import NODE_ID_MAX
+from makoredis.base.ports import PORT_KEYS, PORT_KINDS, Port, PortPair, as_announced
 from makoredis.base.yaml_text import Null, as_text, as_utf8, parse
 
 DEFAULT_DIRECTORY = "makoredis-data"
@@ -21,6 +23,7 @@ PEER_PORT_OFFSET = 10_000
 """A node's port for its peers, if none is given, is its client port plus this (as in Redis Cluster)."""
 WRITE_BUFFERS_BYTES = 64 * 1024 * 1024
 """Of the store: the one being filled and the one being written. Opening it writes as much before anything else."""
+EXTRA_PORT_KEYS = (*PORT_KEYS, *(f"announce_{key}" for key in PORT_KEYS))
 
 
 class ConfigError(Exception):
@@ -36,15 +39,8 @@ class NodeConfig:
     host: str = "127.0.0.1"
     port: int = DEFAULT_PORT
     tls_port: int = 0
-    cluster_client_port: int = 0
-    cluster_client_tls_port: int = 0
-    """Where CLUSTER SLOTS sends cluster clients, so that the node can tell them from plain ones; 0: nowhere else."""
-    cluster_replica_port: int = 0
-    cluster_replica_tls_port: int = 0
-    """Where it lists a master as a replica too (docs/adr/0115); 0: nowhere."""
-    sentinel_port: int = 0
-    sentinel_tls_port: int = 0
-    """Where the node is a Sentinel and nothing else (docs/adr/0115); 0: nowhere."""
+    ports: dict[str, int] = field(default_factory=dict)
+    """The ports of the other kinds, and what is announced of them, by the keys in `EXTRA_PORT_KEYS`."""
     peer_port: int = 0
     http_port: int = 0
     """For metrics, health and a page that shows the cluster; 0: nowhere."""
@@ -65,12 +61,6 @@ class NodeConfig:
     announce_host: str = ""
     announce_port: int = 0
     announce_tls_port: int = 0
-    announce_cluster_client_port: int = 0
-    announce_cluster_client_tls_port: int = 0
-    announce_cluster_replica_port: int = 0
-    announce_cluster_replica_tls_port: int = 0
-    announce_sentinel_port: int = 0
-    announce_sentinel_tls_port: int = 0
     """What clients are told, where NAT or a container's port mapping makes it differ from what the node listens on."""
     announce_peer_host: str = ""
     announce_peer_port: int = 0
@@ -81,32 +71,17 @@ class NodeConfig:
         """Where clients reach this node; port 0 if it takes only TLS."""
         return self.announce_host or self.host, self.port and (self.announce_port or self.port)
 
-    @property
-    def announced_cluster_client_ports(self) -> tuple[int, int]:
-        """Where cluster clients reach this node, without and with TLS; 0: at the ordinary port."""
-        plain, with_tls = self.cluster_client_port, self.cluster_client_tls_port
-        return (
-            plain and (self.announce_cluster_client_port or plain),
-            with_tls and (self.announce_cluster_client_tls_port or with_tls),
-        )
+    def value(self, key: str) -> Any:
+        """Returns the value of one of `NODE_KEYS`."""
+        return self.ports.get(key, 0) if key in EXTRA_PORT_KEYS else getattr(self, key)
 
-    @property
-    def announced_cluster_replica_ports(self) -> tuple[int, int]:
-        """Where they reach it as a replica while it is a master; 0: nowhere."""
-        plain, with_tls = self.cluster_replica_port, self.cluster_replica_tls_port
-        return (
-            plain and (self.announce_cluster_replica_port or plain),
-            with_tls and (self.announce_cluster_replica_tls_port or with_tls),
-        )
+    def ports_of(self, kind: Port, prefix: str = "") -> PortPair:
+        """Returns where the node listens, or with the prefix `announce_` what its file says about NAT."""
+        plain, with_tls = (self.value(prefix + key) for key in PORT_KINDS[kind].keys)
+        return plain, with_tls
 
-    @property
-    def announced_sentinel_ports(self) -> tuple[int, int]:
-        """Returns the ports at which clients reach this node's Sentinel, without and with TLS; 0: nowhere."""
-        plain, with_tls = self.sentinel_port, self.sentinel_tls_port
-        return (
-            plain and (self.announce_sentinel_port or plain),
-            with_tls and (self.announce_sentinel_tls_port or with_tls),
-        )
+    def announced_ports(self, kind: Port) -> PortPair:
+        return as_announced(self.ports_of(kind), self.ports_of(kind, "announce_"))
 
     @property
     def peer_address(self) -> Address:
@@ -119,6 +94,9 @@ class NodeConfig:
         """Equal for nodes that are known to share ports and a file system."""
         is_behind_nat = self.host in _WILDCARDS and self.peer_address[0] != self.host
         return f"of {self.name}" if is_behind_nat else self.host
+
+
+NODE_KEYS = (*(name for name in NodeConfig.__slots__ if name not in ("name", "ports")), *EXTRA_PORT_KEYS)
 
 
 @dataclass(slots=True)
@@ -209,28 +187,8 @@ _RANGES = {
     "disk_ballast_bytes": (0, 1 << 40),
     "peer_delay_ms": (0, 10_000),
     "id": (1, NODE_ID_MAX),
-    "port": (0, 65_535),
-    "tls_port": (0, 65_535),
-    "cluster_client_port": (0, 65_535),
-    "cluster_client_tls_port": (0, 65_535),
-    "cluster_replica_port": (0, 65_535),
-    "cluster_replica_tls_port": (0, 65_535),
-    "sentinel_port": (0, 65_535),
-    "sentinel_tls_port": (0, 65_535),
-    "peer_port": (0, 65_535),
-    "http_port": (0, 65_535),
-    "announce_port": (0, 65_535),
-    "announce_tls_port": (0, 65_535),
-    "announce_cluster_client_port": (0, 65_535),
-    "announce_cluster_client_tls_port": (0, 65_535),
-    "announce_cluster_replica_port": (0, 65_535),
-    "announce_cluster_replica_tls_port": (0, 65_535),
-    "announce_sentinel_port": (0, 65_535),
-    "announce_sentinel_tls_port": (0, 65_535),
-    "announce_peer_port": (0, 65_535),
+    **{key: (0, 65_535) for key in NODE_KEYS if key.endswith("port")},
 }
-_REPLICA_PORTS = {"cluster_replica_port": "cluster_client_port", "cluster_replica_tls_port": "cluster_client_tls_port"}
-_SENTINEL_PORTS = ("sentinel_port", "sentinel_tls_port")
 _BOOLEANS = ("prefer_spread_leaders", "shows_cluster", "http_api", "witness", "join", "observer")
 _LABELS = ("zone", "machine", "region", "leader_region")
 _OPTIONAL_TEXTS = (*_LABELS, "preferred_leader", "previous_dir", "announce_host", "announce_peer_host")
@@ -351,15 +309,15 @@ def _nodes(path: Path, raw: Any) -> list[NodeConfig]:
     if not isinstance(raw, Mapping) or not raw:
         raise ConfigError(f"{path}: nodes: must map node names to their settings")
     nodes: list[NodeConfig] = []
-    known = [name for name in NodeConfig.__slots__ if name != "name"]
     for position, (name, settings) in enumerate(raw.items(), 1):
         if not isinstance(name, str) or not _NAME.match(name):
             raise ConfigError(f"{path}: nodes: {name!r} is not a name of letters, digits, '_', '.', '-'")
         if not isinstance(settings, Mapping | Null):
             raise ConfigError(f"{path}: nodes.{name}: {settings!r} is not a mapping")
         node = NodeConfig(str(name), position)
-        for key, value in _entries(path, f"nodes.{name}.", settings, known):
-            setattr(node, key, _checked(path, f"nodes.{name}.{key}", value))
+        for key, value in _entries(path, f"nodes.{name}.", settings, NODE_KEYS):
+            store = node.ports.__setitem__ if key in EXTRA_PORT_KEYS else partial(setattr, node)
+            store(key, _checked(path, f"nodes.{name}.{key}", value))
         if node.peer_port == 0 and node.port:
             node.peer_port = node.port + PEER_PORT_OFFSET
         nodes.append(node)
@@ -507,16 +465,9 @@ def _check_ports(config: FileConfig) -> None:
         if node.port and node.port == node.peer_port:
             raise ConfigError(f"{config.path}: nodes.{node.name}.peer_port: {node.port} is also its client port")
         ports = [node.port, node.peer_port]
-        if node.cluster_client_port and not node.port:
-            text = "takes no TLS, and port is 0; use cluster_client_tls_port instead"
-            raise ConfigError(f"{config.path}: nodes.{node.name}.cluster_client_port: {text}")
-        if node.cluster_client_tls_port and not (node.tls_port or has_tls):
-            raise ConfigError(f"{config.path}: nodes.{node.name}.cluster_client_tls_port: takes a tls_port too")
-        for name, needed in _REPLICA_PORTS.items():
-            if getattr(node, name) and not getattr(node, needed):
-                raise ConfigError(f"{config.path}: nodes.{node.name}.{name}: takes a {needed} too")
-        for name in ("tls_port", "http_port", *_REPLICA_PORTS.values(), *_REPLICA_PORTS, *_SENTINEL_PORTS):
-            port = getattr(node, name)
+        _check_needed_ports(config, node)
+        for name in ("tls_port", "http_port", *PORT_KEYS):
+            port = node.value(name)
             if port and port in ports:
                 raise ConfigError(f"{config.path}: nodes.{node.name}.{name}: {port} is used twice on this node")
             ports.append(port)
@@ -527,15 +478,29 @@ def _check_ports(config: FileConfig) -> None:
                 raise ConfigError(f"{config.path}: nodes.{node.name}: {place} is used by {other} too")
 
 
+def _check_needed_ports(config: FileConfig, node: NodeConfig) -> None:
+    for kind in PORT_KINDS.values():
+        if kind.needs is Port.PLAIN:
+            has_tls = node.tls_port or config.parameters.get("tls-port", "0") != "0"
+            needed = (node.port, has_tls)
+            texts = [f"takes no TLS, and port is 0; use {kind.keys[1]} instead", "takes a tls_port too"]
+        elif kind.needs is not None:
+            needed, texts = node.ports_of(kind.needs), [f"takes a {key} too" for key in PORT_KINDS[kind.needs].keys]
+        else:
+            continue
+        for key, is_there, text in zip(kind.keys, needed, texts):
+            if node.value(key) and not is_there:
+                raise ConfigError(f"{config.path}: nodes.{node.name}.{key}: {text}")
+
+
 def _check_announced(config: FileConfig) -> None:
     announced: dict[Address, str] = {}
     for node in config.nodes:
-        ports = (*node.announced_cluster_client_ports, *node.announced_cluster_replica_ports)
-        for port in filter(None, node.announced_cluster_replica_ports):
+        ports = [port for kind in PORT_KINDS for port in node.announced_ports(kind)]
+        for port in filter(None, node.announced_ports(Port.REPLICA)):
             if (node.client_address[1], *ports).count(port) > 1:
                 raise ConfigError(f"{config.path}: nodes.{node.name}: port {port} is announced twice")
-        for_clusters = [(node.client_address[0], port) for port in (*ports, *node.announced_sentinel_ports)]
-        for address in (node.client_address, node.peer_address, *for_clusters):
+        for address in (node.client_address, node.peer_address, *((node.client_address[0], port) for port in ports)):
             if address[1] and announced.setdefault(address, node.name) != node.name:
                 text = f"{address_text(*address)} is announced by {announced[address]} too"
                 raise ConfigError(f"{config.path}: nodes.{node.name}: {text}")

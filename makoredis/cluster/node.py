@@ -11,6 +11,7 @@ from typing import Final, Protocol
 
 from makoredis.base import console
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.ports import PORT_KINDS, Port
 from makoredis.base.record import changed
 from makoredis.base.tls import Poller
 from makoredis.base.uptime import uptime_seconds
@@ -373,27 +374,22 @@ class Node(Host):
         hello = self._hellos().get(node)
         return self.settings.labels.get(node, Labels()).zone if hello is None else hello.zone
 
+    def ports_of(self, kind: Port, *, has_tls: bool) -> dict[NodeId, int]:
+        """Returns the ports of a kind that members have, as each has announced it, or else as this node's file says."""
+        pairs = {node: pair for (each, node), pair in self.settings.ports.items() if each is kind}
+        for node, hello in self._hellos().items():
+            pairs[node] = getattr(hello, PORT_KINDS[kind].hello_field)
+        return {node: pair[int(has_tls)] for node, pair in pairs.items() if pair[int(has_tls)]}
+
     def cluster_client_addresses(self, *, has_tls: bool) -> dict[NodeId, tuple[str, int]]:
-        """The same for cluster clients: a member's port for them, where it has one."""
-        heard = {node: hello.cluster_client_ports for node, hello in self._hellos().items()}
-        ports = {**self.settings.cluster_client_ports, **heard}
-        return {
-            node: (host, ports.get(node, (0, 0))[int(has_tls)] or port)
-            for node, (host, port) in self.client_addresses(has_tls=has_tls).items()
-        }
+        """Returns where cluster clients reach the members: at the port for them, or else at the ordinary one."""
+        ports, ordinary = self.ports_of(Port.CLUSTER, has_tls=has_tls), self.client_addresses(has_tls=has_tls)
+        return {node: (host, ports.get(node, port)) for node, (host, port) in ordinary.items()}
 
     def sentinel_addresses(self, *, has_tls: bool) -> dict[NodeId, tuple[str, int]]:
         """Returns where clients reach the Sentinel ports of the members that have one."""
-        heard = {node: hello.sentinel_ports for node, hello in self._hellos().items()}
-        ports = {node: both[int(has_tls)] for node, both in {**self.settings.sentinel_ports, **heard}.items()}
-        return {node: (at[0], ports[node]) for node, at in self.client_addresses().items() if ports.get(node)}
-
-    def cluster_replica_port(self, node: NodeId, *, has_tls: bool) -> int:
-        """As that node has announced it; 0: none. This node's file may name one that is not open yet."""
-        if node == self.settings.id:
-            return self.settings.cluster_replica_ports[int(has_tls)]
-        hello = self._hellos().get(node)
-        return 0 if hello is None else hello.cluster_replica_ports[int(has_tls)]
+        ports = self.ports_of(Port.SENTINEL, has_tls=has_tls)
+        return {node: (at[0], ports[node]) for node, at in self.client_addresses().items() if node in ports}
 
     def definitions(self) -> Keyspace:
         """The committed function libraries and index definitions, in a keyspace without keys. Only to be read."""
@@ -736,13 +732,11 @@ def hello_of(settings: NodeSettings, incarnation: int, clock_us: int) -> Hello:
         settings.tls_ports.get(settings.id, 0),
         settings.secret,
         FORMAT_VERSION,
-        cluster_client_ports=settings.cluster_client_ports.get(settings.id, (0, 0)),
         zone=settings.labels.get(settings.id, Labels()).zone,
         level_max=settings.level_max,
         software=VERSION,
-        cluster_replica_ports=settings.cluster_replica_ports,
-        sentinel_ports=settings.sentinel_ports.get(settings.id, (0, 0)),
         promise_us=promise_us(settings.election_ticks, round(1e6 * settings.tick_seconds)),
+        **settings.hello_ports(),
     )
 
 

@@ -2,9 +2,11 @@
 
 from collections.abc import Callable
 from dataclasses import field
+from typing import Any
 
 from makoredis.base.ids import NodeId
 from makoredis.base.levels import LEVEL_MAX
+from makoredis.base.ports import NO_PORTS, PORT_KINDS, Port, PortPair
 from makoredis.base.record import record
 from makoredis.base.tls import Tls
 from makoredis.consensus.core import ElectionRule
@@ -27,7 +29,7 @@ class Announced:
     host: str = ""
     port: int = 0
     tls_port: int = 0
-    sentinel_ports: tuple[int, int] = (0, 0)
+    others: dict[Port, PortPair] = field(default_factory=dict)
 
 
 SharedKeys = dict[str, str | int | bool]
@@ -66,12 +68,8 @@ class NodeSettings:
     """Where clients reach each node."""
     tls_ports: dict[NodeId, int] = field(default_factory=dict)
     """The same for those who speak TLS."""
-    cluster_client_ports: dict[NodeId, tuple[int, int]] = field(default_factory=dict)
-    """The same for cluster clients, without and with TLS; 0: they use the ordinary port."""
-    sentinel_ports: dict[NodeId, tuple[int, int]] = field(default_factory=dict)
-    """Where clients reach each node's Sentinel, without and with TLS; 0: nowhere."""
-    cluster_replica_ports: tuple[int, int] = (0, 0)
-    """See `Hello`."""
+    ports: dict[tuple[Port, NodeId], PortPair] = field(default_factory=dict)
+    """The same for the other kinds of port."""
     labels: dict[NodeId, Labels] = field(default_factory=dict)
     first_labels: dict[NodeId, Labels] | None = None
     """Those of the file, if a command line has changed this node's: all first members must place the shards alike."""
@@ -129,6 +127,10 @@ class NodeSettings:
     invitation: Invitation = field(default_factory=Invitation)
     level_max: int = LEVEL_MAX
     """The highest feature level that the node supports; simulations lower it."""
+
+    def hello_ports(self) -> dict[str, Any]:
+        """Returns the fields of this node's `Hello` that announce its ports of the other kinds."""
+        return {row.hello_field: self.ports.get((kind, self.id), NO_PORTS) for kind, row in PORT_KINDS.items()}
 
     @property
     def quiesce_ticks(self) -> int:

@@ -14,6 +14,7 @@ from typing import Any, Protocol
 import trio
 
 from makoredis.base.ids import NodeId
+from makoredis.base.ports import Port
 from makoredis.base.tls import TlsSocket, common_name
 from makoredis.cluster.changes.own_address import OwnAddress
 from makoredis.cluster.jobs import repeat
@@ -109,7 +110,7 @@ from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.clients import CLIENT_IDS_PER_NODE, ClientTable
 from makoredis.server.sessions.connection import OPEN, Connection, Phase
-from makoredis.server.sessions.modes import Login, Port
+from makoredis.server.sessions.modes import Login
 from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import Wait
 from makoredis.server.settings.admission import Admission

@@ -4,12 +4,11 @@ import ast
 import re
 import socket
 from contextlib import suppress
-from dataclasses import fields
 
 import pytest
 import redis
 
-from makoredis.base.config import NodeConfig
+from makoredis.base.config import NODE_KEYS
 from tests.certificates import Authority
 from tests.cluster.processes import ROOT, Cluster
 from tests.http_client import Http
@@ -31,7 +30,7 @@ OPENERS = {
     "makoredis/copying/feed/replicas.py": {"Redis replicas"},
 }
 """These files open listeners, and these rows describe them."""
-PORTS = [each.name for each in fields(NodeConfig) if each.name.endswith("port") and "announce" not in each.name]
+PORTS = [key for key in NODE_KEYS if key.endswith("port") and "announce" not in key]
 
 
 def listens(path):

@@ -25,6 +25,7 @@ from makoredis.base.addresses import Address, address_text, is_loopback, locate_
 from makoredis.base.config import PEER_PORT_OFFSET, ConfigError, FileConfig, NodeConfig
 from makoredis.base.errors import Fatal, StorageError
 from makoredis.base.levels import LEVEL_MAX, LEVEL_MIN
+from makoredis.base.ports import PORT_PARAMETERS
 from makoredis.base.uptime import monotonic
 from makoredis.boot.join.lookout import connect_as_node, login_at
 from makoredis.boot.join.repair import ask_facts, give_up
@@ -321,7 +322,7 @@ class Joiner:
         wait_for_own_name(host, lambda text: console.log("warning", text))
         table = self._config.table
         with ExitStack() as held:
-            for name in ("sentinel-port", "sentinel-tls-port", "http-port"):
+            for name in (*PORT_PARAMETERS, "http-port"):
                 port = table.integer(name)
                 try:
                     for listener in open_listeners(table["bind"].split(), port, 1) if port else ():

@@ -31,6 +31,7 @@ from makoredis.base.config import ConfigError, FileConfig, NodeConfig
 from makoredis.base.console import Console
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
+from makoredis.base.ports import NO_PORTS, PORT_KINDS, PORT_PARAMETERS, Port, as_announced
 from makoredis.base.uptime import monotonic
 from makoredis.boot.damage.self_repair import SelfRepair
 from makoredis.boot.ping import ADDRESS_FILE
@@ -151,7 +152,7 @@ class Workers:
         labels = settings.labels.get(settings.id, Labels())
         self.labels = Labels(labels.zone, labels.machine or f"node-{settings.id}", labels.region, labels.is_observer)
         self._settings = settings
-        places, (plain, with_tls) = config.places, config.cluster_client_ports
+        places, (plain, with_tls) = config.places, config.places.others.get(Port.CLUSTER, NO_PORTS)
         self._own_ports = (plain or _shifted(places.port, 2), with_tls or _shifted(places.tls_port, 2))
         self._processes: dict[int, _Process] = {}
         self._listeners: dict[int, dict[Endpoint, socket.socket]] = {}
@@ -253,32 +254,28 @@ class Workers:
         """Makes this process's copy of the configuration that of one worker."""
         config, table, first, node = self._config, self._config.table, self._settings, self._node_of(number)
         plain, with_tls = (_shifted(port, number) for port in self._own_ports)
-        announced = first.cluster_client_ports.get(first.id, (0, 0))
-        config.cluster_client_ports = plain, with_tls
         is_staying = number <= self.count
-        config.cluster_replica_ports = _both_shifted(config.cluster_replica_ports, number) if is_staying else (0, 0)
+        as_replica = _both_shifted(config.places.others.get(Port.REPLICA, NO_PORTS), number)
+        own = {Port.CLUSTER: (plain, with_tls), Port.REPLICA: as_replica if is_staying else NO_PORTS}
+        config.places = config.places.with_others(own)
         table.set_at_start("pidfile", "")
-        settings = replace(
-            first,
-            labels={**first.labels, first.id: self.labels, node: self.labels},
-            cluster_client_ports={
-                **first.cluster_client_ports,
-                node: (_shifted(announced[0], number) or plain, _shifted(announced[1], number) or with_tls),
-            },
-            cluster_replica_ports=_both_shifted(first.cluster_replica_ports, number) if is_staying else (0, 0),
-        )
+        ports = {key: pair for key, pair in first.ports.items() if PORT_KINDS[key[0]].is_taken_from_file}
+        for kind, pair in own.items():
+            outside = _both_shifted(first.ports.get((kind, first.id), NO_PORTS), number)
+            ports[kind, node] = as_announced(pair, outside)
+        settings = replace(first, labels={**first.labels, first.id: self.labels, node: self.labels}, ports=ports)
         if number == 1:
             return settings
         member = read_member(self.directory(number))
         assert member is not None
         config.directory = str(self.directory(number))
         table.set_at_start("unixsocket", "")
-        config.unwritten = ("sentinel-port", "sentinel-tls-port")
+        config.unwritten = PORT_PARAMETERS
         table.values |= dict.fromkeys(config.unwritten, "0")
         table.set_at_start("http-port", str(_shifted(table.integer("http-port"), number)))
         if number > self.count:  # it only gives its shards away
-            config.places = replace(config.places, port=plain, tls_port=with_tls)
-            config.cluster_client_ports, config.redis_directory = (0, 0), None
+            config.places = replace(config.places, port=plain, tls_port=with_tls, others={})
+            config.redis_directory = None
         peers = {NodeId(peer): address for peer, address in member.peers.items()}
         return replace(
             settings,

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 from makoredis.base.config import ConfigError, FileConfig, NodeConfig
 from makoredis.base.ids import NodeId
+from makoredis.base.ports import PORT_KINDS, PORT_PARAMETERS
 from makoredis.base.tls import BadTls
 from makoredis.boot.setup import first_start
 from makoredis.cluster.settings import Announced, NodeSettings
@@ -32,8 +33,8 @@ def configure(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
     }
     if node.tls_port:
         settings["tls-port"] = str(node.tls_port)
-    for name, port in (("sentinel-port", node.sentinel_port), ("sentinel-tls-port", node.sentinel_tls_port)):
-        if port:
+    for name in PORT_PARAMETERS:
+        if port := node.value(name.replace("-", "_")):
             settings[name] = str(port)
     if node.http_port or options.http_port:
         settings["http-port"] = str(options.http_port or node.http_port)
@@ -59,8 +60,8 @@ def configure(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
         except BadValue as error:
             raise ConfigError(f"{file.path or 'command line'}: {name}: '{table[name]}': {error}") from None
     config.file, config.node_name = options.config, node.name
-    config.cluster_client_ports = node.cluster_client_port, node.cluster_client_tls_port
-    config.cluster_replica_ports = node.cluster_replica_port, node.cluster_replica_tls_port
+    fixed = {kind: node.ports_of(kind) for kind, row in PORT_KINDS.items() if not row.is_parameter}
+    config.places = config.places.with_others(fixed)
     config.users, config.renamed = options.redis_conf.users, options.redis_conf.renamed
     config.stated = [*file.parameters, *options.redis_conf.passed_over]
     if file.path is None:
@@ -83,7 +84,7 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
             node.announce_host,
             node.announce_port,
             node.announce_tls_port,
-            (node.announce_sentinel_port, node.announce_sentinel_tls_port),
+            {kind: node.ports_of(kind, "announce_") for kind in PORT_KINDS},
         ),
         labels={NodeId(node.id): labels_of(node)},
         replication_factor=file.replication_factor,
@@ -112,9 +113,11 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
         witnesses=tuple(sorted(NodeId(each.id) for each in first if each.witness)),
         addresses={NodeId(each.id): each.peer_address for each in file.nodes},
         clients={NodeId(each.id): each.client_address for each in file.nodes},
-        cluster_client_ports={NodeId(each.id): each.announced_cluster_client_ports for each in file.nodes},
-        cluster_replica_ports=node.announced_cluster_replica_ports,
-        sentinel_ports={NodeId(each.id): each.announced_sentinel_ports for each in file.nodes},
+        ports={
+            (kind, NodeId(each.id)): each.announced_ports(kind)
+            for kind, row in PORT_KINDS.items()
+            for each in (file.nodes if row.is_taken_from_file else [node])
+        },
         labels={NodeId(each.id): labels_of(each) for each in file.nodes},
         dead_after_seconds=file.dead_after_ms / 1000,
         leader_region=file.leader_region,

@@ -4,7 +4,8 @@ from dataclasses import asdict
 
 import yaml
 
-from makoredis.base.config import OWN_KEYS, SECRET_PARAMETERS, ConfigError, FileConfig, NodeConfig
+from makoredis.base.config import NODE_KEYS, OWN_KEYS, SECRET_PARAMETERS, ConfigError, FileConfig, NodeConfig
+from makoredis.base.ports import PORT_PARAMETERS
 from makoredis.boot.start.process import processors
 from makoredis.server.acl.control import check_users
 from makoredis.server.config.config import Config
@@ -22,21 +23,20 @@ def describe(file: FileConfig, node: NodeConfig, config: Config) -> str:
     check_users(config)
     if table["server_cpulist"]:
         processors(table["server_cpulist"])
-    nodes = {each.name: asdict(each) for each in file.nodes or [node]}
+    nodes = {each.name: {key: each.value(key) for key in NODE_KEYS} for each in file.nodes or [node]}
     nodes[node.name] |= {
         "host": table["bind"] if len(nodes) == 1 else node.host,
         "port": table.integer("port"),
         "tls_port": table.integer("tls-port"),
         "http_port": table.integer("http-port"),
-        "sentinel_port": table.integer("sentinel-port"),
-        "sentinel_tls_port": table.integer("sentinel-tls-port"),
+        **{name.replace("-", "_"): table.integer(name) for name in PORT_PARAMETERS},
         "dir": config.directory,
     }
     names = sorted({ALIASES.get(name, name) for name in file.parameters} - set(OWN_KEYS))
     shown = asdict(file) | {
         "durability": config.durability,
         "http_api": table["http-api"] == "yes",
-        "nodes": {name: {key: value for key, value in keys.items() if key != "name"} for name, keys in nodes.items()},
+        "nodes": nodes,
         "parameters": {name: _shown(name, table[name]) for name in names},
     }
     del shown["path"]

@@ -22,6 +22,7 @@ from makoredis.base.addresses import address_text
 from makoredis.base.config import SECRET_PARAMETERS, ConfigError
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import DATABASES_MAX
+from makoredis.base.ports import parameter_ports
 from makoredis.base.record import record
 from makoredis.base.uptime import monotonic
 from makoredis.boot.ping import ADDRESS_FILE
@@ -69,17 +70,15 @@ class Supervision:
 
 def listen_for_clients(config: Config, loading: Loading) -> Listeners:
     """Opens the ports for clients. Raises: ConfigError."""
-    plain, with_tls = config.cluster_client_ports
-    places = replace(config.places, cluster_client_port=plain, cluster_client_tls_port=with_tls)
-    as_replica = config.cluster_replica_ports
-    places = replace(places, cluster_replica_port=as_replica[0], cluster_replica_tls_port=as_replica[1])
+    places = config.places
     for host in places.hosts:
         wait_for_own_name(host, partial(console.log, "warning"))
     listeners = Listeners(loading, config.table.integer("tcp-backlog"))
     try:
         listeners.move(places)
     except OSError as error:
-        ports = " and ".join(str(port) for port in (places.port, places.tls_port, plain, with_tls, *as_replica) if port)
+        others = (port for pair in places.others.values() for port in pair)
+        ports = " and ".join(str(port) for port in (places.port, places.tls_port, *others) if port)
         raise ConfigError(f"cannot listen on {' '.join(places.hosts)} port {ports}: {error.strerror}") from None
     if unix_path := config.table["unixsocket"]:
         try:
@@ -182,12 +181,12 @@ def start(
 
 def _open_sentinel_ports(server: Server) -> None:
     """They open behind the load, so that clients ask the next Sentinel meanwhile. Raises: ConfigError."""
-    ports = server.config.table.integer("sentinel-port"), server.config.table.integer("sentinel-tls-port")
+    ports = parameter_ports(server.config.table.__getitem__)
     try:
-        server.listeners.move(replace(server.listeners.places, sentinel_port=ports[0], sentinel_tls_port=ports[1]))
+        server.listeners.move(server.listeners.places.with_others(ports))
     except OSError as error:
         server.close()
-        named = " and ".join(str(port) for port in ports if port)
+        named = " and ".join(str(port) for pair in ports.values() for port in pair if port)
         raise ConfigError(f"cannot listen on the Sentinel port {named}: {error.strerror}") from None
 
 

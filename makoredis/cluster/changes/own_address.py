@@ -7,6 +7,7 @@ run time. The other nodes learn it from the hello of each connection.
 from collections.abc import Mapping
 
 from makoredis.base.addresses import HOST_LENGTH_MAX
+from makoredis.base.ports import NO_PORTS, as_announced, parameter_ports
 from makoredis.base.record import changed
 from makoredis.cluster.node import Node
 from makoredis.cluster.settings import Announced, NodeSettings
@@ -46,9 +47,8 @@ class OwnAddress:
         tls_port = int(self._table["tls-port"])
         tls_port = tls_port and (own.tls_port or tls_port)
         settings.clients[settings.id], settings.tls_ports[settings.id] = (host, port), tls_port
-        plain, with_tls = int(self._table["sentinel-port"]), int(self._table["sentinel-tls-port"])
-        outside = settings.announced.sentinel_ports
-        settings.sentinel_ports[settings.id] = (plain and (outside[0] or plain), with_tls and (outside[1] or with_tls))
+        for kind, ports in parameter_ports(self._table.__getitem__).items():
+            settings.ports[kind, settings.id] = as_announced(ports, settings.announced.others.get(kind, NO_PORTS))
         if transport is not None:
             hello = changed(transport.hello, client_host=host, client_port=port, client_tls_port=tls_port)
-            transport.change_hello(changed(hello, sentinel_ports=settings.sentinel_ports[settings.id]))
+            transport.change_hello(changed(hello, **settings.hello_ports()))

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
+from makoredis.base.ports import Port
 from makoredis.cluster.directory.slots import count_slots
 from makoredis.commands.arguments import int64
 from makoredis.data.slots import slot_of
@@ -94,6 +95,7 @@ def _view(server: "Server", session: Client) -> tuple[dict[ShardId, NodeId], lis
     here, masters, has_tls = server.node, shown_masters(server.node), session.has_tls
     sole = sole_master(here, has_tls=has_tls)
     is_divided = sole is None
+    replica_ports = here.ports_of(Port.REPLICA, has_tls=has_tls)
     clients = here.cluster_client_addresses(has_tls=has_tls) if is_divided else here.client_addresses(has_tls=has_tls)
     if sole is not None:
         masters = dict.fromkeys(masters, sole)
@@ -105,7 +107,7 @@ def _view(server: "Server", session: Client) -> tuple[dict[ShardId, NodeId], lis
     return masters, nodes + [
         Listed(each.node, node_name(here, each.node, "/replica"), each.host, port, False)
         for each in nodes
-        if is_divided and each.is_master and (port := here.cluster_replica_port(each.node, has_tls=has_tls))
+        if is_divided and each.is_master and (port := replica_ports.get(each.node))
     ]
 
 

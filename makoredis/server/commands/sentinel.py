@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
+from makoredis.base.ports import Port
 from makoredis.cluster.changes.own_address import announced
 from makoredis.cluster.membership.driver import successors
 from makoredis.cluster.topology.members import notes_of, wanted_group
@@ -18,7 +19,6 @@ from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.server.commands.mako import mako_transfer
 from makoredis.server.lookup.routes import NO_REPLY, session_command, unknown_command
 from makoredis.server.notify.sentinel_events import master_name
-from makoredis.server.sessions.modes import Port
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.standby import NOT_PROMOTED
 from makoredis.server.state.topology import (

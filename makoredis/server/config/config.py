@@ -56,8 +56,6 @@ class Config:
         self.notify_events = 0
         """Which keyspace notifications this node's clients hear: a mask of `makoredis.data.events` classes."""
         self._notify_elsewhere = 0
-        self.cluster_client_ports = self.cluster_replica_ports = (0, 0)
-        """Without and with TLS; from the file."""
         self.places = Places((), 0)
         self._refresh()
 

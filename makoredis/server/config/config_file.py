@@ -19,6 +19,7 @@ from makoredis.base.config import (
     read_document,
     typed_parameters,
 )
+from makoredis.base.ports import PORT_PARAMETERS
 from makoredis.base.yaml_text import as_text
 from makoredis.server.config.parameters import ALIASES, PARAMETERS, BadValue, ParameterTable
 from makoredis.server.config.read_back import WRITTEN, replace_if_read_back
@@ -28,7 +29,7 @@ _PARAMETERS = re.compile(r"^parameters:.*\n?(?:(?:#.*\n|[ \t]*\n)*[ \t]+\S.*\n?)
 """The block whose values are in the new one: all lines that are indented, and what is between them."""
 _PATHS = re.compile(r"aclfile|audit-log|logfile|pidfile|unixsocket|tls-.*-(file|dir)")
 _ENTRY_KEYS = {"bind": "host", "availability-zone": "zone"}
-_ENTRY_KEYS |= {name: name.replace("-", "_") for name in ("port", "tls-port", "sentinel-port", "sentinel-tls-port")}
+_ENTRY_KEYS |= {name: name.replace("-", "_") for name in ("port", "tls-port", *PORT_PARAMETERS)}
 """These parameters have a key in a node's entry, which goes first. In a file of several nodes, they need it."""
 _IN_SECONDS = ("timeout", "tcp-keepalive")
 _IN_MILLISECONDS = ("busy-reply-threshold", "latency-monitor-threshold")
@@ -108,10 +109,10 @@ def _of_entry(config: FileConfig, node: str, table: ParameterTable, at_start: Ma
     """Returns the parameters that the node's entry decides. Raises: ConfigError if one has changed, and it has not."""
     entry = next((each for each in config.nodes if each.name == node), NodeConfig(node, 1))
     is_shared = len(config.nodes) > 1
-    keys = {name: key for name, key in _ENTRY_KEYS.items() if is_shared or name in OWN_KEYS or getattr(entry, key)}
+    keys = {name: key for name, key in _ENTRY_KEYS.items() if is_shared or name in OWN_KEYS or entry.value(key)}
     if "port" in config.parameters:
         del keys["port"]
     for name, key in keys.items():
-        if table[name] not in (at_start[name], str(getattr(entry, key))):
+        if table[name] not in (at_start[name], str(entry.value(key))):
             raise ConfigError(f"{name} has a key of its own; first set 'nodes.{node}.{key}: {table[name]}' there")
     return {*keys}

@@ -5,6 +5,7 @@ from dataclasses import replace
 from functools import partial
 
 from makoredis.base import console
+from makoredis.base.ports import NO_PORTS, PORT_KINDS, PORT_PARAMETERS
 from makoredis.base.tls import BadTls
 from makoredis.cluster.changes.own_address import OwnAddress
 from makoredis.cluster.node import Node
@@ -19,7 +20,8 @@ from makoredis.server.net.peer_guard import exposure
 
 HZ_MAX = 500
 """As Redis has it, whatever is asked for."""
-_ANNOUNCED_PORTS = ("port", "sentinel-port", "sentinel-tls-port")
+_ANNOUNCED_PORTS = ("port", *PORT_PARAMETERS)
+_ENTRANCES = (*SENTINEL_PARAMETERS, *PORT_PARAMETERS)
 _BIND_REFUSED = "Failed to bind to specified addresses."
 _PORT_REFUSED = "Unable to listen on this port. Check server logs."
 
@@ -35,7 +37,7 @@ def make_hooks(
     hooks["port"] = partial(_set_port, listeners)
     hooks["maxclients"] = _check_room if config.is_embedded else _make_room
     hooks["shows-cluster"] = partial(_check_shown, node)
-    hooks.update((name, partial(_set_sentinel, config, listeners, name)) for name in SENTINEL_PARAMETERS)
+    hooks.update((name, partial(_set_entrance, config, listeners, name)) for name in _ENTRANCES)
     hooks["loglevel"] = set_log_level
     hooks["masterauth"] = partial(_set_secret, node, not config.table["masterauth"])
     hooks["hz"] = lambda value: str(min(max(int(value), 1), HZ_MAX))
@@ -47,13 +49,14 @@ def make_hooks(
     return Hooks(hooks, joint)
 
 
-def _set_sentinel(config: Config, listeners: Listeners, name: str, value: str) -> None:
+def _set_entrance(config: Config, listeners: Listeners, name: str, value: str) -> None:
     """Raises: BadValue."""
     check_sentinel_parameter(config.table, name, value)
-    if name == "sentinel-port":
-        _listen(listeners, replace(listeners.places, sentinel_port=int(value)))
-    elif name == "sentinel-tls-port":
-        _listen(listeners, replace(listeners.places, sentinel_tls_port=int(value)))
+    for kind, row in PORT_KINDS.items():
+        if name in row.parameters:
+            plain, with_tls = listeners.places.others.get(kind, NO_PORTS)
+            pair = (int(value), with_tls) if name == row.parameters[0] else (plain, int(value))
+            _listen(listeners, listeners.places.with_others({kind: pair}))
 
 
 def _check_shown(node: Node, value: str) -> None:

@@ -11,8 +11,8 @@ from typing import Protocol
 
 from makoredis.base import console
 from makoredis.base.addresses import family_of, locate
+from makoredis.base.ports import PORT_KINDS, Port
 from makoredis.server.config.places import Places
-from makoredis.server.sessions.modes import Port
 
 
 class Acceptor(Protocol):
@@ -50,8 +50,7 @@ class Listeners:
         Raises: OSError when an address is taken or not ours; then everything is as before.
         """
         ports = [port for port, _ in _ports(places)]
-        special = (places.cluster_client_port, places.cluster_client_tls_port, *_sentinel_ports(places))
-        if any(special) and len(set(ports)) < len(ports):
+        if any(map(any, places.others.values())) and len(set(ports)) < len(ports):
             raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))
         wanted: dict[Endpoint, bool] = {}
         for text in places.hosts:
@@ -126,24 +125,13 @@ class Listeners:
     def _ordinary(self) -> list[tuple[Endpoint, tuple[str, int]]]:
         return [each for each in self._addresses.items() if self._kind(each[0][1]) is Port.PLAIN]
 
-    def _is_cluster_port(self, port: int) -> bool:
-        for_masters = (self.places.cluster_client_port, self.places.cluster_client_tls_port)
-        return (port > 0 and port in for_masters) or self._is_replica_port(port)
-
-    def _is_replica_port(self, port: int) -> bool:
-        return port > 0 and port in (self.places.cluster_replica_port, self.places.cluster_replica_tls_port)
-
     def kind_of(self, local_address: str) -> Port:
         """Returns the kind of a local `host:port`."""
         text = local_address.rpartition(":")[2]
         return self._kind(int(text) if text.isdigit() else 0)
 
     def _kind(self, port: int) -> Port:
-        if port > 0 and port in _sentinel_ports(self.places):
-            return Port.SENTINEL
-        if self._is_replica_port(port):
-            return Port.REPLICA
-        return Port.CLUSTER if self._is_cluster_port(port) else Port.PLAIN
+        return next((kind for kind, pair in self.places.others.items() if port > 0 and port in pair), Port.PLAIN)
 
     def bound_port(self, *, has_tls: bool = False) -> int:
         """The port that clients connect to (of use when 0 was asked for); 0 if there is none."""
@@ -171,16 +159,12 @@ class Listeners:
 def _ports(places: Places) -> list[tuple[int, bool]]:
     """Those to listen on, and whether clients speak TLS there."""
     ports = [(places.port, False)] if places.port or not places.is_port_closed else []
-    if places.port:
-        ports += [(port, False) for port in (places.cluster_client_port, places.cluster_replica_port) if port]
-    if places.tls_port:
-        with_tls = (places.tls_port, places.cluster_client_tls_port, places.cluster_replica_tls_port)
-        ports += [(port, True) for port in with_tls if port]
-    return ports + [(port, has_tls) for port, has_tls in zip(_sentinel_ports(places), (False, True)) if port]
-
-
-def _sentinel_ports(places: Places) -> tuple[int, int]:
-    return places.sentinel_port, places.sentinel_tls_port
+    ports += [(places.tls_port, True)] if places.tls_port else []
+    for kind, pair in places.others.items():
+        for port, ordinary, has_tls in zip(pair, (places.port, places.tls_port), (False, True)):
+            if port and (ordinary or PORT_KINDS[kind].needs is None):
+                ports.append((port, has_tls))
+    return ports
 
 
 def _host(text: str) -> str:

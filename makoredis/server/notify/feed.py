@@ -18,6 +18,7 @@ from itertools import chain, takewhile
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
+from makoredis.base.ports import Port
 from makoredis.cluster.log.log_owner import nothing
 from makoredis.cluster.net.feed_messages import (
     KEYS,
@@ -38,7 +39,6 @@ from makoredis.server.notify.stream import Barrier, ChangeStream
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.connection import OPEN
-from makoredis.server.sessions.modes import Port
 from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import Wait
 from makoredis.server.state.outage import SUBSCRIBES

@@ -9,6 +9,7 @@ from typing import Final
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError
+from makoredis.base.ports import Port
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.node import Node
 from makoredis.commands.guards import NO_ROOM
@@ -29,7 +30,7 @@ from makoredis.server.request.sentinel_port import SentinelPort
 from makoredis.server.request.transactions import look_for_record
 from makoredis.server.request.waiting import Waiting
 from makoredis.server.sessions.connection import OPEN, is_local
-from makoredis.server.sessions.modes import Port, Tool
+from makoredis.server.sessions.modes import Tool
 from makoredis.server.sessions.session import Session
 from makoredis.server.settings.admission import Admission
 from makoredis.server.state.conditions import NEW_CLUSTER, OUT_OF_MEMORY, Conditions

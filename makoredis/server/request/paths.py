@@ -9,6 +9,7 @@ from typing import Final
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import ShardId
+from makoredis.base.ports import Port
 from makoredis.cluster.net.batch_messages import Stop
 from makoredis.cluster.node import Node
 from makoredis.commands.search.definitions import may_read_keys
@@ -21,7 +22,6 @@ from makoredis.server.lookup.keys import names_of
 from makoredis.server.lookup.reach import BLOCKING, CENSUS, EXEC, GUARD, MULTI, OPEN, OTHER, SCRIPT, TIED, WATCH, Reach
 from makoredis.server.lookup.routes import Route
 from makoredis.server.request.homes import Homes
-from makoredis.server.sessions.modes import Port
 from makoredis.server.sessions.request import (
     ALONE,
     AT_SHARDS,

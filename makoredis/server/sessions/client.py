@@ -3,6 +3,7 @@
 from typing import Final
 
 from makoredis.base.errors import ClientError, printable
+from makoredis.base.ports import Port
 from makoredis.server.sessions.caching import Tracking
 from makoredis.server.sessions.caller import NO_RIGHTS, SERVER, Caller
 from makoredis.server.sessions.modes import (
@@ -10,7 +11,6 @@ from makoredis.server.sessions.modes import (
     NO_SUBSCRIPTIONS,
     Login,
     Multi,
-    Port,
     Queued,
     ReplyMode,
     Subscriptions,

@@ -28,18 +28,6 @@ class ReplyMode(Enum):
     SKIP_NEXT = auto()
 
 
-class Port(Enum):
-    """The kind of port at which a client has connected."""
-
-    PLAIN = auto()
-    CLUSTER = auto()
-    """The port for cluster clients."""
-    REPLICA = auto()
-    """The port for cluster clients at which this node is never a master."""
-    SENTINEL = auto()
-    """The port that is a Sentinel and nothing else."""
-
-
 class Tool(IntEnum):
     """The exemptions of a client that copies data. Each one includes those before it."""
 

@@ -3,11 +3,12 @@
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
+from makoredis.base.ports import Port
 from makoredis.base.tls import TlsSocket
 from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.client_request import ClientRequest
 from makoredis.server.sessions.connection import OPEN, Connection, Input, Phase
-from makoredis.server.sessions.modes import Login, Port
+from makoredis.server.sessions.modes import Login
 from makoredis.server.sessions.used_shards import UsedShards
 from makoredis.server.sessions.wait import WaitEntry
 from resp.encode import encode

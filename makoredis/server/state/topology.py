@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
+from makoredis.base.ports import Port
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.node import Node
 from makoredis.server.config.config import Config
@@ -45,7 +46,7 @@ def shown_replicas(
             continue
         if is_standby or member != shown_shard(node, member)[1]:
             replicas[member] = address
-        elif replica_port := node.cluster_replica_port(member, has_tls=has_tls):
+        elif replica_port := node.ports_of(Port.REPLICA, has_tls=has_tls).get(member):
             replicas[member] = address[0], replica_port
     return replicas
 
@@ -208,7 +209,7 @@ class ConfigEpoch:
         node = self._node
         masters = shown_masters(node)
         slots = _slot_bits(node, _followed(node, masters))
-        if any(node.settings.cluster_replica_ports):
+        if any(node.settings.ports.get((Port.REPLICA, node.settings.id), ())):
             slots |= _slot_bits(node, _followed(node, masters, is_replica=True)) << SLOT_COUNT
         has_gained = bool(self._epoch and slots & ~self._slots)
         self._slots, self._epoch = slots, max(summed_terms(node), self._epoch + has_gained)

@@ -51,7 +51,7 @@ def at_cluster_port(node: Node):
 
 
 def test_the_shipped_file_has_the_port() -> None:
-    assert all(node.cluster_client_port for node in load_config(ROOT / "conf/3shard.yml").nodes)
+    assert all(node.value("cluster_client_port") for node in load_config(ROOT / "conf/3shard.yml").nodes)
 
 
 def test_plain_clients_see_all_keys_on_any_node(cluster: Cluster) -> None:

@@ -12,9 +12,9 @@ from random import Random
 from typing import Any
 from unittest.mock import patch
 
+from makoredis.base.ports import Port
 from makoredis.cluster.stored import page_store
 from makoredis.data.slots import slot_of
-from makoredis.server.sessions.modes import Port
 from tests.sim.cluster.cold import everything_cold
 from tests.sim.cluster.index_reads import ask_an_index
 from tests.sim.cluster.long_reads import LongValues

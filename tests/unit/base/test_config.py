@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from makoredis.base.config import WRITE_BUFFERS_BYTES, ConfigError, FileConfig, NodeConfig, load_config
+from makoredis.base.config import NODE_KEYS, WRITE_BUFFERS_BYTES, ConfigError, FileConfig, load_config
 from makoredis.storage.engine import WRITE_BUFFER_BYTES_MAX
 
 CONF = Path(__file__).parents[3] / "conf"
@@ -57,7 +57,7 @@ def test_every_key_is_in_the_files_that_we_give() -> None:
     of_shards = {"first_shards", "execution", "prefer_spread_leaders"}
     assert replicas.keys() == set(FileConfig.__slots__) - {"path"} - of_shards
     assert of_shards <= shards.keys()
-    assert replicas["nodes"]["n1"].keys() == set(NodeConfig.__slots__) - {"name", "previous_dir"}
+    assert replicas["nodes"]["n1"].keys() == set(NODE_KEYS) - {"previous_dir"}
     assert "previous_dir" in shards["nodes"]["n1"]
     default = FileConfig()
     for key in replicas.keys() - {"nodes", "parameters"}:

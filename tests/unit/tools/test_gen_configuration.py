@@ -6,7 +6,8 @@ from dataclasses import fields
 from pathlib import Path
 
 import makoredis
-from makoredis.base.config import FileConfig, NodeConfig
+from makoredis.base.config import NODE_KEYS, FileConfig
+from makoredis.base.ports import PORT_PARAMETERS
 from makoredis.server.config.parameters import PARAMETERS
 from tools import gen_configuration
 
@@ -17,7 +18,7 @@ _WITHOUT_LITERAL_NAMES = {"enable-debug-command", "enable-module-command", "avai
 
 def _looked_at() -> set[str]:
     """The parameters whose name some code says to the parameter table."""
-    names = set(_WITHOUT_LITERAL_NAMES)
+    names = {*_WITHOUT_LITERAL_NAMES, *PORT_PARAMETERS}
     for path in Path(makoredis.__file__).parent.rglob("*.py"):
         for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
             if isinstance(node, ast.Subscript):
@@ -55,4 +56,4 @@ def test_no_parameter_both_does_something_and_does_not() -> None:
 
 def test_every_key_of_the_file_is_explained() -> None:
     assert set(gen_configuration.FILE_KEYS) == {field.name for field in fields(FileConfig)} - {"path"}
-    assert set(gen_configuration.NODE_KEYS) == {field.name for field in fields(NodeConfig)} - {"name"}
+    assert set(gen_configuration.NODE_KEYS) == set(NODE_KEYS)

@@ -5,6 +5,7 @@ from typing import Any
 import hiredis
 import pytest
 
+from makoredis.base.ports import Port
 from makoredis.data.slots import slot_of
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import World, in_turn, replies
@@ -91,7 +92,7 @@ def test_all_nodes_show_the_same_masters_and_replicas(shards: int) -> None:
 
 @pytest.mark.parametrize("with_port", [(), (1,), (1, 2), (1, 2, 3)])
 def test_clients_see_one_master_until_each_leader_can_tell_them_from_plain_ones(with_port) -> None:
-    world = SpreadWorld(cluster_client_ports={node: (7000 + node, 0) for node in with_port})
+    world = SpreadWorld(ports={(Port.CLUSTER, node): (7000 + node, 0) for node in with_port})
     expected = {7001, 7002, 7003} if len(with_port) == 3 else {1}
 
     def masters(text: str) -> set[int]:
