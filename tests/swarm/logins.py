@@ -22,11 +22,11 @@ NAMES = (*FIRST_DAY, "eve")
 RIGHTS = "~* &* +@all"
 
 
-def configure(config, passwords):
-    """Gives a node's configuration the users of its files."""
+def configure(config, passwords, parameters):
+    """Gives a node's configuration the users and the shared parameters of its files."""
     users = [OPERATOR, *(pair for pair in passwords.items() if pair[0] != "default")]
     config.users = [f"{name} on >{password} {RIGHTS}".encode().split() for name, password in users]
-    config.stated = ["requirepass"]
+    config.stated = ["requirepass", *parameters]
 
 
 def _command(name, password):

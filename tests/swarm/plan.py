@@ -242,6 +242,7 @@ def impossible(plan):
         (nodes == 1 or plan.driver != "sim", "It needs simulated peers.", "lone-notifier"),
         ("old-release" in plan, "Below feature level 11, each node follows its own files.", "logins"),
         ("durability" in plan, "This durability may lose an acknowledged change.", "logins"),
+        ("logins" in plan, "A founding refuses files that differ.", "lone-notifier"),
         ("logins" not in plan, "It needs a protected cluster.", " ".join(LOGINS)),
         ("archive" not in plan, "It needs an archive.", "full-backup"),
         ("standby" not in plan, "It needs a standby.", "standby-faults"),

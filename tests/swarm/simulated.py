@@ -557,7 +557,7 @@ class Simulated(Driver):
             table.set_at_start(name, value)
         config = Config(table)
         if process.owner.logins:
-            logins.configure(config, process.owner.passwords)
+            logins.configure(config, process.owner.passwords, settings.parameters(process.owner.plan))
         return config
 
     def _connect(self, port, seconds):
