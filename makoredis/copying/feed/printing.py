@@ -27,6 +27,7 @@ from makoredis.copying.archive.moments import moment_text
 from makoredis.copying.feed.feed import Change, Feed, Lost, Subscription
 from makoredis.copying.feed.position import parse_position
 from makoredis.copying.new_file import replaceable
+from makoredis.server.state.lineage import belongs_to
 
 _LINE = b'{"position":'
 """How each line begins. A word cannot contain it, because its quotes are escaped."""
@@ -65,7 +66,10 @@ def _print_changes(feed: Feed, options: argparse.Namespace) -> None:
         if path is not None:
             replace_file(path, f"{feed.position}\n".encode())
 
-    feed.start(_resume_output(after) if is_file else after)
+    if is_file:
+        feed.check_cluster()
+        after = _resume_output(after, feed.cluster_ids)
+    feed.start(after)
     output = _Output()
     if after is None and options.snapshot:
         output.print(each for each in feed.snapshot_changes() if each.position is None)
@@ -120,8 +124,11 @@ def _appends_to_file() -> bool:
     )
 
 
-def _resume_output(stored: str | None) -> str | None:
-    """Cuts an unfinished line or snapshot off the output file, and returns the position behind what remains."""
+def _resume_output(stored: str | None, lineage: set[str]) -> str | None:
+    """Cuts an unfinished line or snapshot off the output file, and returns the position behind what remains.
+
+    That may name the cluster into which the node of the stored position has grown.
+    """
     descriptor = sys.stdout.fileno()
     try:
         file = open(f"/dev/fd/{descriptor}", "rb")  # noqa: SIM115 - only the opening may fail so
@@ -143,7 +150,7 @@ def _resume_output(stored: str | None) -> str | None:
         os.ftruncate(descriptor, size)
         os.lseek(descriptor, size, os.SEEK_SET)
     with suppress(ValueError):
-        if stored is not None and parse_position(printed)[1].history == parse_position(stored)[1].history:
+        if stored is not None and all(belongs_to(parse_position(at)[1].history, lineage) for at in (printed, stored)):
             return max(stored.strip(), printed)
     return stored
 

@@ -36,7 +36,7 @@ from tests.cluster.archiving import ctl
 from tests.cluster.backups.test_archive_faults import ACCOUNTS, BALANCE, SETTINGS, Bank
 from tests.cluster.backups.test_backup import LIBRARY
 from tests.cluster.following import everything, makoctl, replay, until_now
-from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
+from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, Commands, wait_for
 from tools.ports import free_series
 
 
@@ -265,6 +265,27 @@ def test_an_output_file_has_each_change_once_wherever_the_command_was_killed(tmp
     run("second")
     keys = [command[1] for line in output.read_text().splitlines() for command in json.loads(line)["commands"]]
     assert keys == ["old", "first", "second"]
+
+
+def test_an_output_file_repeats_no_change_after_a_kill_while_the_node_grows(tmp_path):
+    def run(key):
+        with output.open("ab") as stdout, makoctl(tmp_path / "log", *words, stdout=stdout):
+            wait_for(file.exists, "it has begun")
+            wait_for(lambda: first.client().set(key, 1), "the key is written")
+            wait_for(lambda: f'"{key}"' in output.read_text(), "the change is printed")
+
+    file, output = tmp_path / "position", tmp_path / "output"
+    with Commands(tmp_path) as commands:
+        first = commands.new().start().ready()
+        words = ("-p", first.port, "changes", "--consumer", "search", "--position-file", file)
+        run("single")
+        stored = file.read_bytes()
+        commands.new().start("--join", first.address).ready()
+        run("grown")
+        file.write_bytes(stored)  # the first position of the cluster was printed, but not stored
+        run("last")
+    keys = [command[1] for line in output.read_text().splitlines() for command in json.loads(line)["commands"]]
+    assert keys == ["single", "grown", "last"]
 
 
 def test_refusals(db, node, client, second):
