@@ -151,7 +151,7 @@ def told(file: Path, writes: str, refusals: Sequence[bytes] = ()) -> Iterator[in
         def handle(self) -> None:
             parser = RequestParser()
             while received := self.request.recv(1 << 16):
-                for name, *_ in parser.parse(received):
+                for name, *words in parser.parse(received):
                     if name == b"PSYNC" and errors:
                         self.request.sendall(b"-%b\r\n" % errors.pop(0))
                     elif name == b"PSYNC":
@@ -159,7 +159,7 @@ def told(file: Path, writes: str, refusals: Sequence[bytes] = ()) -> Iterator[in
                     elif name == b"INFO":
                         text = b"master_repl_offset:%d\r\n" % len(stream)
                         self.request.sendall(b"$%d\r\n%b\r\n" % (len(text), text))
-                    elif name in (b"MAKO", b"ROLE", b"PUBSUB", b"PING", b"ACL"):
+                    elif words[:1] != [b"ACK"]:
                         self.request.sendall(b"-ERR unknown command\r\n")
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Connection) as server:

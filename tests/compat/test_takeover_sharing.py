@@ -1,18 +1,21 @@
 """A takeover spares the libraries, indexes and keys that are not its source's, or it fails."""
 
+import signal
 from contextlib import closing
 
 import pytest
 
-from makoredis.client.wire import Failed
+from makoredis.client.wire import Address, Failed
 from makoredis.copying.from_redis.rdb_import import Import
 from makoredis.copying.from_redis.source_keys import SourceKeys
+from makoredis.copying.from_redis.takeover import Claim
 from makoredis.copying.loader.target import Target
+from makoredis.server.state.takeovers import copies_of
 from tests.cluster.processes import wait_for
 from tests.compat import test_takeover, test_takeover_identity
 from tests.compat.takeovers import real_cluster
 from tests.compat.test_follow import following
-from tests.compat.test_follow_completeness import VALKEY, stop
+from tests.compat.test_follow_completeness import VALKEY, port_of, stop
 from tests.compat.test_takeover import address_of, follow_once
 
 real, target, log = test_takeover.real, test_takeover.target, test_takeover.log
@@ -120,6 +123,37 @@ def test_a_source_whose_tool_has_ended_keeps_its_data(real, other, target, log, 
         status, text = stop(process, log)
     assert (ours.get("shared"), ours.fcall("shared", 0)) == (b"2", 2)
     assert (status, "'shared'" in text) == ((0, False) if "own" in write else (1, True)), text
+
+
+def test_no_process_waits_for_another_one(real, other, target, log, tmp_path):
+    """The first process is suspended, so it can confirm nothing."""
+    ours, second_log = target.client(), tmp_path / "second"
+    other.set("shared", "second")
+    with following(real, target, log, keeps_others=False) as first:
+        first.send_signal(signal.SIGSTOP)
+        status, text = follow_once(other, target, second_log)
+        assert status == 1 and "keeps others out" in text and not ours.dbsize(), text
+    with following(real, target, log, "--replace") as first:
+        real.pipeline().flushall().set("own", 1).execute()
+        wait_for(lambda: ours.exists("own"), "the flush is repeated")
+        wait_for(lambda: not copies_of(ours.execute_command("MAKO", "STANDBY", "TAKEOVERS"))[0].is_exclusive, "it ends")
+        first.send_signal(signal.SIGSTOP)
+        assert follow_once(other, target, second_log)[0] == 0, second_log.read_text()
+        real.set("shared", "first")
+        first.send_signal(signal.SIGCONT)
+        assert first.wait(60) == 1 and "'shared'" in log.read_text()
+    assert ours.mget("own", "shared") == [b"1", b"second"]
+
+
+def test_no_source_joins_between_the_check_of_a_flush_and_the_flush(real, other, target, log):
+    with closing(Target(address_of(target))) as client:
+        claim = Claim(client, Address("127.0.0.1", port_of(real), "default", ""), 0, lambda: True)
+        claim.prepare(replaces=False, keeps_others=True)
+        claim.begin(VALKEY, None)
+        with closing(claim):
+            assert claim.may_repeat(0, [b"FLUSHALL"])
+            status, text = follow_once(other, target, log)
+            assert status == 1 and "keeps others out" in text, text
 
 
 def test_the_keys_of_a_source_are_tracked(target):

@@ -462,6 +462,14 @@ def serve(address: Address, options: Options, host: str, port: int, *, has_certi
     master.check()
 
 
+def listener_at(host: str, port: int) -> socket.socket:
+    """Returns a socket for `serving`. Raises: Failed."""
+    try:
+        return socket.create_server((host, port), family=socket.getaddrinfo(host, port)[0][0])
+    except OSError as error:
+        raise Failed(f"cannot listen on {address_text(host, port)}: {error.strerror or error}") from None
+
+
 @contextmanager
 def serving(address: Address, options: Options, listener: socket.socket) -> Iterator[Callable[[], None]]:
     """Serves in a thread. It yields a function that raises Failed if that has ended. Raises: Failed, Refused."""

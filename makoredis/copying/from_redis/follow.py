@@ -117,6 +117,7 @@ class Follower:
             if self._cutover is not None:
                 self._cutover.close()
             self._progress.end()
+            self._claim.close()
             self._replay.target.close()
 
     def _undo_cutover(self) -> str:
@@ -175,6 +176,7 @@ class Follower:
         if self._cutover is None:
             self._check_quiet(quiet_at)
             self._check_copy()
+            self._claim.warn_if_hidden()
         else:
             self._cut_over(self._cutover)
         kept = f"; {count:,} other keys were kept" if (count := len(only_keys(self._claim.kept))) else ""
@@ -217,6 +219,7 @@ class Follower:
             held.release_behind(self._replay.target, self._target_ms() + 1000 * seconds, self._apply_received)
         cutover.check()
         self._new.check_logins(cutover.destination)
+        self._claim.check_visible()
         self._check_copy()
         self._close_in()
         cutover.pause()

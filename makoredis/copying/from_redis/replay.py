@@ -111,6 +111,8 @@ class HistoryWriter:
             if len(self._batch) >= BATCH_KEYS or self._batch_bytes >= BATCH_BYTES:
                 self._send()
         self._send()
+        if self.claim is not None:
+            self.claim.admit_others()
 
     def finish(self) -> None:
         """Lets keys expire from now on. Also to be called after a failure. Raises: Failed, Refused."""

@@ -23,10 +23,10 @@ from makoredis.copying.from_redis.scope import ALL_SLOTS, Name, mask_of, only_ke
 from makoredis.copying.from_redis.source_keys import SourceKeys
 from makoredis.copying.loader.copy_mark import is_empty
 from makoredis.copying.loader.evictions import Evictions
-from makoredis.copying.loader.takeover_records import CHECK_SECONDS, Records
+from makoredis.copying.loader.takeover_records import CHECK_SECONDS, Presence, Records
 from makoredis.copying.loader.target import Fenced, Target, as_dict
 from makoredis.data.rdb.file import Entry
-from makoredis.server.state.takeovers import TAKEOVER, Takeover, problem_of
+from makoredis.server.state.takeovers import TAKEOVER, Takeover, half_copy, problem_of
 from resp.parser import Request
 
 KEPT_MAX = 1000
@@ -51,6 +51,7 @@ class Claim:
         self._evictions = Evictions(target)
         self._records = Records(target)
         self._own = Takeover(secrets.token_bytes(8), source.place, "", ALL_SLOTS, None)
+        self._presence = Presence(target, self._own.token)
         self._histories: set[str] = set()
         self._is_cluster = self._has_migration = self._replaces = self._keeps_others = False
         self._check_due, self._connections = 0.0, 0
@@ -87,6 +88,7 @@ class Claim:
             raise Failed(f"{self._own.source} is migrating a slot; follow it when the resharding has ended")
         self._histories = {info[name] for name in ("master_replid", "master_replid2") if name in info}
         self._own = changed(self._own, slots=slots, is_shared=self._is_cluster and not slots)
+        self._own = changed(self._own, is_exclusive=not (keeps_others or self._own.is_shared))
         self._check_no_load()
         for earlier in filter(self._is_earlier, self._records.read()):
             unfinished = f"{self._target.address.place} has keys of an unfinished takeover from {earlier.source}"
@@ -132,23 +134,16 @@ class Claim:
         is_listed = len(self.kept) <= KEPT_MAX and not self._own.is_shared
         self._own = changed(self._own, kept=sorted(map(scope.digest, self.kept)) if is_listed else None)
         self._own = changed(self._own, hides_keys=self._has_no_other_keys())
+        self._presence.show()
         self._records.update(self._with_own)
         self.is_begun = True
         self._target.attach(self._own.token, TAKEOVER)
         self.check()
-        if self.may_share_keys:
-            self._inform_others()
         if stale := sorted(extra - self.kept):
             _warn(f"deleting {len(stale):,} keys, functions or indexes that {self._own.source} no longer has")
             self._target.ask_all([*map(scope.deletion, stale)])
         if keys := only_keys(self.kept):
             _warn(f"{self._described(keys)}; they stay")
-
-    def _inform_others(self) -> None:
-        """Has the other processes in these slots confirm that they share the target, and fences those that do not."""
-        others = {each.token for each in self._records.read() if self._overlaps(each) and not each.has_failed}
-        silent = self._records.unresponsive(others - {self._own.token})
-        self._records.fence(lambda each: each.token in silent)
 
     def _has_no_other_keys(self) -> bool:
         """Returns whether the target is empty, or has only keys of copies that are not whole."""
@@ -190,17 +185,24 @@ class Claim:
         own, records = self._own, self._records
         others = filter(self._overlaps, records.read())
         tokens = {each.token for each in others if each.history != own.history and not each.has_failed}
-        silent = records.unresponsive(tokens)
+        silent = records.gone(tokens)
         for other in (each for each in records.read() if each.token in tokens and not each.has_failed):
             if other.token not in silent and self._is_earlier(other):
                 raise Failed(
                     f"another process follows {other.source} under another replication id; stop it if that is the same "
                     "Redis, and otherwise let it finish first, or name each server by an address of its own"
                 )
+            if other.token not in silent:
+                self._check_open(other)
             is_unknown = other.token in silent and not self._is_earlier(other)
             if is_unknown and (keys := only_keys(scope.names_beside(self._target, own.slots, snapshot))):
-                raise self._left_by(other, keys, "unresponsive")
+                raise self._left_by(other, keys, "stopped")
         records.fence(lambda each: each.token in silent)
+
+    def _check_open(self, other: Takeover) -> None:
+        if other.is_exclusive:
+            remedy = "let it finish first, or start both with --keep-others; if it has that option, just try again"
+            raise Failed(f"another process follows {other.source} into this target, and keeps others out; {remedy}")
 
     def _left_by(self, other: Takeover, keys: list[Name], state: str) -> Failed:
         return Failed(
@@ -217,6 +219,8 @@ class Claim:
         others = [each for each in others if not each.has_failed or mask_of(each.slots) & outside]
         if not any(self._overlaps(each) and not each.has_failed for each in others):
             return [*others, self._own]
+        for other in (each for each in others if self._overlaps(each) and not each.has_failed):
+            self._check_open(other)
         return [changed(r, is_shared=True, kept=None) if self._overlaps(r) else r for r in (*others, self._own)]
 
     def _described(self, keys: list[Name]) -> str:
@@ -229,6 +233,7 @@ class Claim:
         """Checks, if that is due, that the target still has this takeover and all of its keys."""
         now = monotonic()
         if at_once or now >= self._check_due or self._connections != self._target.retries:
+            (self._presence.show if self._is_linked() else self._presence.close)()
             self.check_record()
             self._evictions.check(everywhere=False)
             self._check_due, self._connections = now + CHECK_SECONDS, self._target.retries
@@ -240,12 +245,12 @@ class Claim:
         if own is None:
             raise Fenced(self._target.address.place, TAKEOVER)
         self._own = own
-        if own.is_probed and self._is_linked():
-            self._records.set_probed({own.token}, is_probed=False)
 
     def check_batch(self, db: int, batch: list[Request]) -> None:
         """Raises Failed if some writes, which begin in a database, would use another source's key."""
         self.check()
+        if batch and not (self._own.is_exclusive or self._own.is_shared):  # another source may have come
+            self.check_record()
         if self.may_share_keys and (name := self.keys.first_foreign(db, batch)):
             key = f"{shown(name[1])} in database {name[0]}, which the target has from elsewhere"
             raise Failed(f"a write of {self._own.source} was not repeated: it uses {key}; sources must not share a key")
@@ -302,6 +307,8 @@ class Claim:
 
         Raises: Failed if the source's keys cannot be told from the others.
         """
+        if not self._own.is_exclusive:
+            self._set_exclusive(is_exclusive=True)
         self.check(at_once=True)
         name, source = request[0], self._own.source
         databases = None if name == b"FLUSHALL" else [db] if name == b"FLUSHDB" else [*map(int, request[1:3])]
@@ -312,6 +319,19 @@ class Claim:
         if drops_indexes and any(each == scope.DEFINITIONS for each, _ in self.kept):
             raise Failed(f"{name.decode()} on {source} was not repeated, because the target has indexes of its own")
         return not self._own.slots
+
+    def admit_others(self) -> None:
+        """Lets other sources in again, once the writes that have passed `may_repeat` are applied."""
+        if self._keeps_others and self._own.is_exclusive:
+            self._set_exclusive(is_exclusive=False)
+            self.check_record()
+
+    def _set_exclusive(self, *, is_exclusive: bool) -> None:
+        def change(record: Takeover) -> Takeover:
+            is_meant = record.token == self._own.token and not record.is_shared
+            return changed(record, is_exclusive=is_exclusive) if is_meant else record
+
+        self._records.update(lambda records: [*map(change, records)])
 
     def flush(self, db: int | None) -> None:
         """Deletes the keys in the source's slots, in one database or in all."""
@@ -344,6 +364,19 @@ class Claim:
         self.check(at_once=True)
         self._check_slots()
         self._evictions.check(everywhere=True)
+
+    def check_visible(self) -> None:
+        """Raises Failed if another copy hides the keys from the clients."""
+        if hiding := half_copy([*self._records.read(), *self._records.loads()]):
+            raise Failed(f"no client could use this copy, because {problem_of(hiding)}")
+
+    def warn_if_hidden(self) -> None:
+        """Each master of a Redis Cluster has a process of its own, and all but the last may end before the others."""
+        if hiding := half_copy(self._records.read()):
+            _warn(f"clients get LOADING for now, because {problem_of(hiding)}")
+
+    def close(self) -> None:
+        self._presence.close()
 
     def end(self, *, is_whole: bool) -> None:
         """Removes the record, or notes the failure in it."""

@@ -8,7 +8,8 @@ from pathlib import Path
 
 from makoredis.client.cluster import attempts
 from makoredis.client.wire import Refused, database_sizes
-from makoredis.copying.loader.target import PATIENCE_SECONDS, Target, as_dict
+from makoredis.copying.loader.target import PATIENCE_SECONDS, Occupied, Target, as_dict
+from makoredis.server.state.takeovers import HIDDEN_BY_OTHER
 
 
 def checksum(paths: Iterable[Path]) -> str:
@@ -37,15 +38,20 @@ class CopyMark:
     def set(self, *, hides_keys: bool, replaces_all: bool = False) -> None:
         """Records the load in place of its earlier attempts, or of all loads, and so fences their processes.
 
-        If it `hides_keys`, clients get LOADING until it has ended.
+        If it `hides_keys`, clients get LOADING until it has ended. Raises: Occupied if another copy hides them.
         """
         self._replaces_all = replaces_all
         words = (self._identity, self._token, *[b"ALL"] * replaces_all) if self._target.checks_tokens else ()
-        self._change(b"BEGIN", *self._name, b"%d" % hides_keys, *words)
+        try:
+            self._change(b"BEGIN", *self._name, b"%d" % hides_keys, *words)
+        except Refused as error:
+            if not str(error).startswith(HIDDEN_BY_OTHER):
+                raise
+            raise Occupied(f"nothing was changed: {str(error).removeprefix('ERR ')}") from None
         self._target.attach(self._token, self._kind)
 
     def clear(self) -> None:
-        """Removes the record, and warns of the others, which may go on hiding the keys."""
+        """Removes the record, and warns of the others, whose keys may be missing."""
         target = self._target
         target.attach(self._token, self._kind)  # a load that was replaced after its last write has failed too
         target.detach()

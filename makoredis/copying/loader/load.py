@@ -19,7 +19,7 @@ from makoredis.copying.loader.capacity import Capacity
 from makoredis.copying.loader.evictions import Evictions
 from makoredis.copying.loader.requests import LENGTHS, content_bytes, requests_of
 from makoredis.copying.loader.sizes import Sizes
-from makoredis.copying.loader.target import APPENDS, Fenced, Request, Target
+from makoredis.copying.loader.target import APPENDS, Occupied, Request, Target
 from makoredis.data import blocks
 from makoredis.data.rdb.file import Entry
 from makoredis.data.slots import slot_of
@@ -340,8 +340,8 @@ def ending_with(consequence: str | Callable[[], str]) -> Iterator[None]:
         signal.signal(number, signal.default_int_handler)
     try:
         yield
-    except Fenced:
-        raise  # the target is another process's now
+    except Occupied:
+        raise
     except (Failed, Refused) as error:
         raise Failed(f"{error}; {text()}") from None
     except MemoryError:

@@ -3,18 +3,17 @@
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
+from hashlib import sha256
 from typing import cast
 
 from makoredis.base.record import changed, wire_encode
-from makoredis.client.cluster import LIST_SECONDS, attempts
+from makoredis.client.cluster import LIST_SECONDS, attempts, local_status, member_addresses
 from makoredis.client.wire import Address, Failed, Refused, Wire, plain
 from makoredis.copying.loader.target import PATIENCE_SECONDS, Target
-from makoredis.server.state.takeovers import TAKEOVER, Takeover, copies_of, takeovers_of
+from makoredis.server.state.takeovers import PROCESS_PREFIX, TAKEOVER, Takeover, copies_of, takeovers_of
 
 CHECK_SECONDS = 1.0
-"""A takeover reads its record at this interval, to answer probes and to learn of other sources."""
-PROBE_SECONDS = 10 * CHECK_SECONDS
-"""A process has this time to show that it still follows its source."""
+"""A takeover reads its record at least at this interval, so that it ends when it was replaced."""
 
 
 class Records:
@@ -58,20 +57,43 @@ class Records:
             self._ask(b"SETTAKEOVERS", stored, wire_encode(fenced))
         raise Refused(f"{self._target.address.place} has not stored the records of its unfinished copies")
 
-    def unresponsive(self, tokens: set[bytes]) -> set[bytes]:
-        """Probes the processes with these tokens, and returns those that neither respond nor end."""
-        if tokens:
-            self.set_probed(tokens, is_probed=True)
-        for _ in attempts(PROBE_SECONDS):
-            if not (tokens := tokens & {each.token for each in self.read() if each.is_probed and not each.has_failed}):
-                break
-        return tokens
-
-    def set_probed(self, tokens: set[bytes], *, is_probed: bool) -> None:
-        self.update(lambda all: [changed(r, is_probed=is_probed) if r.token in tokens else r for r in all])
+    def gone(self, tokens: set[bytes]) -> set[bytes]:
+        """Returns the tokens whose processes show no `Presence` at any node that responds."""
+        names: set[bytes] = set()
+        for member in [self._target.address, *member_addresses(self._target.address)] if tokens else ():
+            with suppress(Refused):
+                names |= {name.encode() for name in local_status(member).get("takeover_processes", ())}
+        return {token for token in tokens if _name_of(token) not in names}
 
     def _ask(self, *words: bytes) -> bytes:
         return cast(bytes, self._target.ask(b"MAKO", b"STANDBY", *words))
+
+
+class Presence:
+    """This connection shows that the process with a token runs. It closes when that is killed, so nobody has to ask."""
+
+    def __init__(self, target: Target, token: bytes) -> None:
+        self._target = target
+        self._greeting = b"HELLO", b"2", b"SETNAME", _name_of(token)
+        self._wire: Wire | None = None
+
+    def show(self) -> None:
+        """Opens the connection, or keeps it from being closed as idle. It may be missing until the next call."""
+        try:
+            self._wire = self._wire or Wire(self._target.address, LIST_SECONDS)
+            self._wire.ask(*self._greeting)
+        except Refused:
+            self.close()
+
+    def close(self) -> None:
+        if self._wire is not None:
+            self._wire.close()
+            self._wire = None
+
+
+def _name_of(token: bytes) -> bytes:
+    """Other users may see the name, and must not learn the token."""
+    return PROCESS_PREFIX + sha256(token).hexdigest()[:16].encode()
 
 
 def _loads_of(encoded: bytes) -> list[Takeover]:

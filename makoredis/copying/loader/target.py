@@ -34,7 +34,11 @@ Request = tuple[int, Words]
 T = TypeVar("T")
 
 
-class Fenced(Failed):
+class Occupied(Failed):
+    """The target belongs to another copy, so this process has nothing to clean up or to advise."""
+
+
+class Fenced(Occupied):
     """The target no longer has this process's token, so it refuses this process's writes."""
 
     def __init__(self, place: str, kind: str) -> None:
@@ -259,6 +263,7 @@ class Target:
             "NOREPLICAS": "start the missing nodes, or lower min-replicas-to-write",
             "CLUSTERDOWN": "see `makoctl health`",
             "UNKNOWN": "see `makoctl health`",
+            "READONLY": "the target is a standby, so end that with `makoctl promote-standby`",
             "OOM": "raise maxmemory",
         }
         error = error.partition(", with args beginning with")[0]

@@ -10,6 +10,7 @@ from makoredis.base.record import changed, record, wire_decoder, wire_encode
 from makoredis.client.cluster import REFUSALS, AllRefused, ClusterClient, retried
 from makoredis.client.wire import Address, Failed, Refused, Wire, Words
 from makoredis.server.state.lineage import belongs_to
+from makoredis.server.state.takeovers import Takeover, copies_of
 from makoredis.server.transfer.standby import FENCED, UNKNOWN, Mark, Role, is_recovered
 
 REPLY_SECONDS = 5.0
@@ -85,9 +86,9 @@ class Standby:
             if self.role.mark is mark:
                 self.role = changed(self.role, mark=noted)
 
-    def has_takeovers(self) -> bool:
-        """Returns whether it has records of takeovers from Redis."""
-        return bool(self._ask(b"TAKEOVERS"))
+    def copies(self) -> list[Takeover]:
+        """Returns its records of unfinished takeovers, restores and imports, which are its source's."""
+        return copies_of(self._ask(b"TAKEOVERS"))
 
     def forget_source(self) -> None:
         """Ends the hold from when the source was this cluster's standby."""

@@ -44,15 +44,20 @@ _OF_MAKOREDIS = re.compile(rb"LOADING|NOPERM.*'mako\|").match
 
 
 def is_meant(source: Address, target: Address) -> bool:
-    """Whether the source is a makoredis. If it does not say, whether the target is a standby already."""
+    """Whether the source is a makoredis. If it does not say, whether the target is a standby already.
+
+    Raises: Failed if a Redis is to be copied to a target that is read-only.
+    """
+    is_redis = False
     with suppress(Refused), closing(Wire(source, REPLY_SECONDS)) as wire:
         (reply,) = wire.ask_all([(b"MAKO", b"STATUS", b"LOCAL")])
         if not isinstance(reply, Error) or _OF_MAKOREDIS(reply.text):
             return True
+        is_redis = reply.text.startswith(b"ERR unknown command")
     role = _role_of(target)
-    if role is not None and role.mark is not None and role.mark.successor:
-        remedy = "to move again, run `makoctl promote-standby --force`, FLUSHALL and FUNCTION FLUSH there"
-        raise Failed(f"{target.place} is read-only since the Redis at {role.mark.source} has taken over; {remedy}")
+    if role is not None and role.mark is not None and (is_redis or role.mark.successor):
+        remedy = "to replace its data, run `makoctl promote-standby --force`, FLUSHALL and FUNCTION FLUSH there"
+        raise Failed(f"{target.place} is a read-only copy of {role.mark.source}; {remedy}")
     return role is not None and role.mark is not None
 
 

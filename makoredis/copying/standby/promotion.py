@@ -15,7 +15,7 @@ from makoredis.copying.standby.connection import Standby, decode_role
 from makoredis.copying.standby.overview import user_lines
 from makoredis.copying.standby.writer import Writer
 from makoredis.server.state.lineage import belongs_to
-from makoredis.server.state.takeovers import problem_of
+from makoredis.server.state.takeovers import half_copy, problem_of
 from makoredis.server.transfer.standby_position import POSITION_KEY, ts_of
 from resp.replies import Error, Reply
 
@@ -39,6 +39,9 @@ def run(address: Address, source_login: Address, patience_seconds: float, *, is_
         return {"source": mark.source, "complete_up_to": None, "user_differences": None, "text": text}
     if not is_forced and (mark.is_copying or not stored_position(standby, mark.database)):
         raise Failed(f"the standby has no complete copy of {mark.source}; --force promotes it with what it has")
+    if not is_forced and (hiding := half_copy(standby.copies())):
+        remedy = "--force promotes it with what it has, so that you can settle that there"
+        raise Failed(f"no client could use the standby, because as at its source, {problem_of(hiding)}; {remedy}")
     if not is_forced:
         _check_source_lost(standby, source_login)
     ts = promote(standby)
@@ -84,7 +87,7 @@ def promote(standby: Standby) -> int:
     standby.set_mark(mark)
     with closing(Writer(standby, standby.patience_seconds)) as writer:
         writer.take_over()
-    if not mark.is_switching and standby.has_takeovers():
+    if not mark.is_switching and standby.copies():
         with closing(Target(standby.address, standby.patience_seconds)) as target:
             for source in fail_copied_takeovers(target):
                 state = "its deadlines are corrected, but keys of that Redis may be missing; see `makoctl health`"

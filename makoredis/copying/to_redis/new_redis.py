@@ -94,10 +94,7 @@ class NewRedis:
         with closing(Wire(self.address, REPLY_SECONDS)) as wire:
             host, port = options.listen or (wire.local_host(), 0)
         self.listener.close()
-        try:
-            self.listener = socket.create_server((host, port), family=socket.getaddrinfo(host, port)[0][0])
-        except OSError as error:
-            raise Failed(f"cannot listen on {address_text(host, port)}: {error.strerror or error}") from None
+        self.listener = replicas.listener_at(host, port)
         self._link = host, self.listener.getsockname()[1]
 
     def _check_replaceable(self) -> dict[str, str]:

@@ -50,7 +50,7 @@ from makoredis.server.info.versions import Versions
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.session import Session
-from makoredis.server.state.takeovers import problem_of, takeovers_of
+from makoredis.server.state.takeovers import PROCESS_PREFIX, problem_of, takeovers_of
 from makoredis.server.state.topology import shown_mode
 from makoredis.storage.disk import Durability
 from resp.encode import encode
@@ -113,6 +113,7 @@ def local_status(server: "Server") -> Map:
             (b"standby", server.standby.status()),
             (b"unfinished_copies", [problem_of(each).encode() for each in server.conditions.copies()]),
             (b"takeovers", [each.source.encode() for each in takeovers_of(server.settings.local.takeovers())]),
+            (b"takeover_processes", _takeover_processes(server)),
             (b"shows_cluster", shown_mode(server.node, server.config).encode()),
             (b"stated_parameters", [*server.settings.local.stated_parameters()]),
         ]
@@ -137,6 +138,12 @@ def _own_addresses(server: "Server", *, has_tls: bool) -> dict[NodeId, Address]:
     shared, own = server.node.client_addresses(has_tls=has_tls), server.node.cluster_client_addresses(has_tls=has_tls)
     counts = Counter(shared.values())
     return {node: own[node] if counts[address] > 1 else address for node, address in shared.items()}
+
+
+def _takeover_processes(server: "Server") -> list[Reply]:
+    """Returns the names under which processes of `makoredis follow` are connected to this node."""
+    sessions = server.clients.by_id.values() if server.settings.local.takeovers() else ()
+    return [each.name for each in sessions if each.name.startswith(PROCESS_PREFIX)]
 
 
 def _set_status(known: ShardSet) -> Map:

@@ -23,7 +23,18 @@ from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import Wait
 from makoredis.server.state.lineage import lineage_of
 from makoredis.server.state.standby import NOT_PROMOTED, STANDBY
-from makoredis.server.state.takeovers import LOADS, LOADS_MAX, OUTDATED_TOKEN, TAKEOVER, TAKEOVERS, Takeover, copies_of
+from makoredis.server.state.takeovers import (
+    HIDDEN_BY_OTHER,
+    LOADS,
+    LOADS_MAX,
+    OUTDATED_TOKEN,
+    TAKEOVER,
+    TAKEOVERS,
+    Takeover,
+    copies_of,
+    half_copy,
+    problem_of,
+)
 from makoredis.server.transfer.full_copy import COPIES_MAX, FullCopies, FullCopy
 from makoredis.server.transfer.standby import FENCED, Role, consumer_of, decode_mark
 from makoredis.server.users.user import DEFAULT
@@ -236,6 +247,8 @@ def _with_load(records: list[Takeover], kind: bytes, source: bytes, hides: bytes
         raise SYNTAX_ERROR
     own = changed(own, hides_keys=hides == b"1" or any(each.hides_keys for each in records))
     others = [each for each in records if each.kind == TAKEOVER or not (replaces_all or _is_repeated_by(each, own))]
+    if not replaces_all and (hiding := half_copy(others)) is not None:
+        raise ClientError(HIDDEN_BY_OTHER + problem_of(hiding))
     if len(others) >= LOADS_MAX:
         raise ClientError("ERR there are too many unfinished copies; see `makoctl health`")
     return records if own in records else [*others, own]

@@ -18,6 +18,9 @@ LOADS: Final = ("restore", "import")
 STANDBY_COPY: Final = "standby"
 """These are the kinds of a record. A standby's follows from its role, because it changes with the role's token."""
 OUTDATED_TOKEN: Final = "ERR another process has repeated, replaced or abandoned this copy"
+HIDDEN_BY_OTHER: Final = "ERR no client could use this copy, because "
+PROCESS_PREFIX: Final = b"makoredis-follow-"
+"""This begins the name of the connection by which the process of a takeover shows that it runs."""
 LOADS_MAX: Final = 1000
 """A load is refused while there are this many other records."""
 SHIFT_MS: Final = 50_000_000_000_000
@@ -43,10 +46,12 @@ class Takeover(Wire):
     """Another source has been followed into the same slots meanwhile."""
     has_failed: bool = False
     is_probed: bool = False
-    """Another process sets this flag, and the owner clears it to show that it still follows its source."""
+    """Only the tools of 0.10.0 use this, to ask each other whether they run."""
     kind: str = TAKEOVER
     hides_keys: bool = False
     """The target was empty or is being replaced, so clients get LOADING instead of a missing key."""
+    is_exclusive: bool = False
+    """No other source may be followed into the same slots, because this process would not notice it in time."""
 
 
 decode_takeovers: Callable[[bytes], list[Takeover]] = wire_decoder(list[Takeover])

@@ -4,6 +4,7 @@ import re
 import signal
 import socket
 from contextlib import ExitStack, contextmanager
+from itertools import product
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -262,6 +263,8 @@ def carries_the_mark(scene, kind):
         assert "stays marked" in archiver.restore(target, moment, status=1)["left_out"][0]
     with pytest.raises(redis.BusyLoadingError):
         target.admin.get("key")
+    if kind == "standby":
+        assert "no client could use" in ctl("-p", target.port, "promote-standby", status=1)["error"]
 
 
 # -- lineage
@@ -396,19 +399,44 @@ def test_a_load_is_finished_only_by_one_of_the_same_keys(scene):
     first = words[1].rename(scene.folder / "renamed.rdb")
     source.admin.rename("key", "other")
     other = scene.start(*scene.inbound("import", source, target))
-    assert other.wait(WAIT_SECONDS) == 0 and "the import of dump.rdb is not finished" in other.output()
+    assert other.wait(WAIT_SECONDS) == 1 and "the import of dump.rdb is not finished" in other.output()
+    assert "nothing was changed" in other.output() and "RESTORE ABANDON" in other.output()
+    assert "partial" not in other.output() and not target.admin.dbsize()
     with pytest.raises(redis.BusyLoadingError):
         target.admin.get("key")
     assert run_forked("import", first, "--replace", "--port", target.port)[0] == 0
-    assert target.admin.mget("key", "other") == [b"old", b"old"]
+    assert target.admin.mget("key", "other") == [b"old", None]
 
     program, *words = scene.inbound("restore", source, target)
     scene.suspended(program, *words).kill()
-    ctl(*words, "--match", "other")
+    assert "no client could use" in ctl(*words, "--match", "other", status=1)["error"]
     with pytest.raises(redis.BusyLoadingError):
         target.admin.get("key")
     ctl(*words)
     assert target.admin.keys() == [b"other"]
+
+
+@pytest.mark.parametrize(
+    ("earlier", "kind"),
+    [
+        pytest.param(*pair, marks=[pytest.mark.release] * (pair != ("takeover", "import")))
+        for pair in product(["import", "restore", "takeover", "standby"], repeat=2)
+        if pair[0] != pair[1]
+    ],
+)
+def test_status_0_behind_a_killed_copy_means_that_clients_get_the_keys(scene, earlier, kind):
+    target = scene.server()
+    scene.suspended(*scene.inbound(earlier, scene.source(earlier), target)).kill()
+    (scene.folder / "dump.rdb").unlink(missing_ok=True)  # a Redis would load it
+    tool = scene.start(*(words := scene.inbound(kind, scene.source(kind), target)))
+    if words[1] == "follow":
+        wait_for(lambda: "until Ctrl-C" in tool.output() or tool.poll() is not None, "it has copied the keys")
+        if tool.poll() is None:
+            tool.send_signal(signal.SIGINT)
+    if tool.wait(WAIT_SECONDS) == 0 or "is not promoted" in tool.output():
+        assert target.admin.get("key") == b"old"
+    else:
+        assert re.search("ABANDON|--abandon|promote-standby|--replace|FLUSHALL", tool.output()), tool.output()
 
 
 def test_only_the_right_to_a_standbys_role_lets_a_client_write_there(scene):

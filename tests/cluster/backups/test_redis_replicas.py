@@ -1,7 +1,6 @@
 """A real redis-server as the replica of a cluster. Put another version on the PATH to check that one."""
 
 import re
-import shlex
 import signal
 import socket
 import subprocess
@@ -170,27 +169,27 @@ def test_every_read_has_the_right_total_while_links_break(tmp_path):
         assert [master.output().count(f"{kind} resynchronization") for kind in ("full", "partial")] == [1, 2]
 
 
-def test_the_way_back_of_the_manual(tmp_path, node):
-    block = (ROOT / "docs/moving-from-redis.md").read_text().partition("## Go back to a running Redis")[2]
-    lines = re.findall(r"(?m)^\$ (.*)", block)[:4]
-    with node.client() as client, real_server(tmp_path) as replica:
+def test_a_replica_is_waited_for_during_a_pause(tmp_path, node):
+    with node.client() as client, real_server(tmp_path) as replica, serving(tmp_path, node) as process:
         client.mset({f"key:{number}": number for number in range(3000)})
         client.function_load(LIBRARY)
-        ports = {"6380": node.port, "6379": port_of(replica), "6390": free_ports(1)[0]}
-        lines = [re.sub(r"63\d\d", lambda port: str(ports[port[0]]), line) for line in lines]
-        serve, follow, wait, switch = (shlex.split(line, comments=True)[1:] for line in lines)
-        with makoctl(tmp_path / "log", *serve) as process:
-            assert "is not a replica" in ctl(*wait, status=1)["error"]
-            replica.execute_command(*follow[2:])
-            ctl(*wait)  # a rehearsal
-            client.mset({f"later:{number}": number for number in range(3000)})
-            assert "not compared" in ctl(*wait)["text"]
-            replica.execute_command(*switch[2:])
-            assert replica.info("replication")["role"] == "master"
-            assert everything(port_of(replica)) == everything(node.port)
-            assert replica.fcall("twice", 0, 21) == 42
-            process.send_signal(signal.SIGTERM)
-            assert process.wait(WAIT_SECONDS) == 0
+        assert "is not a replica" in wait_replica(node, replica, status=1)["error"]
+        replica.replicaof("127.0.0.1", process.port)
+        wait_replica(node, replica)  # a rehearsal
+        client.mset({f"later:{number}": number for number in range(3000)})
+        client.client_pause(600_000, all=False)
+        try:
+            assert "not compared" in wait_replica(node, replica)["text"]
+            replica.replicaof("127.0.0.1", 0)
+            late = ctl("-p", node.port, "--timeout", 1, "wait-replica", f"127.0.0.1:{port_of(replica)}", status=1)
+            assert "within --timeout" in late["error"]
+        finally:
+            client.client_unpause()
+        replica.replicaof("NO", "ONE")
+        assert everything(port_of(replica)) == everything(node.port)
+        assert replica.fcall("twice", 0, 21) == 42
+        process.send_signal(signal.SIGTERM)
+        assert process.wait(WAIT_SECONDS) == 0
 
 
 def test_passwords_tls_and_a_broken_link(tmp_path, node):

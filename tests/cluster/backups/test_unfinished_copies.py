@@ -76,13 +76,15 @@ def test_an_interrupted_import_is_marked_until_it_is_abandoned(tmp_path, new_ser
         assert rdb_tool.main(["import", file, "--port", str(server.port)]) != 0
     server.kill()
     server.start()
-    assert rdb_tool.main(["import", str(VALKEY), "--port", str(server.port)]) == 0
+    other = ["import", str(VALKEY), "--port", str(server.port)]
+    assert rdb_tool.main(other) == is_empty, "it is refused if no client could use its keys"
     assert "import of keys.rdb" in reasons(server) and VALKEY.name not in reasons(server)
     if is_empty:
         check_hidden(server.port)
     else:
         assert server.client(db=3).get("live") == b"1"
     ctl("-p", server.port, "each", "MAKO", "RESTORE", "ABANDON")
+    assert not is_empty or rdb_tool.main(other) == 0
     assert server.client().exists("hash") and "import" not in reasons(server)
     for words in (
         "BEGIN takeover a 1",
