@@ -65,10 +65,10 @@ class Logins:
                 run.insist(lambda words=words: ask(run.any_node(run.rng), words, "PING"), "a login changes")
         self._changes = {}
         self.check_site(run, "a node")
-        shown = ["MULTI", "ACL LIST", f"CONFIG GET {' '.join(sorted(SHARED_PARAMETERS))}", "EXEC"]
+        shown = ["ACL LIST", f"CONFIG GET {' '.join(sorted(SHARED_PARAMETERS))}"]
 
         def agree():
-            run.last_refusal = views = [ask(node, *shown) for node in run.nodes()]
+            run.last_refusal = views = [[ask(node, each) for each in shown] for node in run.nodes()]
             return all(each == views[0] for each in views)
 
         run.insist(agree, "all nodes have the same users and shared parameters")
