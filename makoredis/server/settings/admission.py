@@ -4,6 +4,7 @@
   shows no data and helps to find out why there is no leader.
 * A command that changes a user or a shared parameter is always held, so a node without a quorum refuses it unchanged.
 * A node that is behind the authority floor holds the same commands as after a start, until it has that version.
+  It also holds the slow log, which has values by then, and a pattern of CONFIG GET that matches a secret.
 * A refused login, an unknown index and a list of definitions come from this node's copy, and no leader checks them.
   They are held while the metadata leader is heard, so that they show every change that has been answered.
 """
@@ -110,6 +111,8 @@ class Admission:
     def _is_exempt(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         if route.name in ("AUTH", "HELLO"):
             return not self._is_refused_login(argv)
+        if self.is_confirmed and self._shows_values(route, argv):
+            return False
         if route.name in _FOR_ANYONE or route.name.startswith(("COMMAND|", "SENTINEL|")):
             return route.name != "SENTINEL|FAILOVER"
         if route.name == "CONFIG|GET" and all(name.lower().decode("latin-1") not in SECRET_PARAMETERS for name in argv):
@@ -124,13 +127,20 @@ class Admission:
             return True
         return (is_tuning or route.name == "SHUTDOWN") and is_local(session.connection.sock)
 
+    def _shows_values(self, route: Route, argv: list[bytes]) -> bool:
+        """Returns whether a diagnostic command shows data or a secret, on a node that has served before."""
+        if route.name != "CONFIG|GET":
+            return route.name == "SLOWLOG|GET"
+        found = self._acl.config.table.matching(tuple(argv[2:]))
+        return any(value and name in SECRET_PARAMETERS for name, value in found)
+
     def _has_last_password(self, session: Session) -> bool:
         """An empty node knows only the passwords of its files, which the cluster may have revoked long ago."""
         return self._node.identity.is_admitted and self._acl.has_early_password(session)
 
     def shows_secrets(self, session: Session) -> bool:
         """Whether CONFIG GET may. The cluster may have a password that this node has yet to learn."""
-        return self.is_confirmed or session.is_internal
+        return (self.is_confirmed and not self.authority.is_behind()) or session.is_internal
 
     def _is_refused_login(self, argv: list[bytes]) -> bool:
         """The cluster may know these credentials."""

@@ -310,6 +310,20 @@ def test_a_running_node_that_has_heard_of_a_change_that_it_lacks_is_recovered_on
     assert answer(world, 3, "AUTH masterauth secret", "MAKO RECOVER STATE")[1].startswith("[3,")
 
 
+@pytest.mark.parametrize("command", ["CONFIG GET masterauth", "CONFIG GET *", "CONFIG GET port MASTER*", "SLOWLOG GET"])
+def test_a_running_node_that_has_heard_of_a_change_that_it_lacks_shows_no_secret_or_value(command):
+    world = World()
+    third = world.node(3)
+    assert world.ask(3, "CONFIG SET masterauth secret slowlog-log-slower-than 0") == "OK"
+    assert world.ask(3, "SET key secret") == "OK"
+    assert "secret" in str(answer(world, 3, command))
+    world.isolate(third)
+    authority = third.node.shards.authority
+    authority.raise_floor(authority.known + 1)
+    assert "secret" not in str(answer(world, 3, command))
+    assert answer(world, 3, "CONFIG GET databases") == [["databases", "16"]]
+
+
 def test_a_majority_goes_on_when_a_cut_off_node_was_recovered():
     world = World()
     third = world.node(3)
