@@ -16,9 +16,9 @@ from makoredis.search.aggregation.values import MISSING, UNDEFINED, Value, long_
 
 _MANY: Final = 0xFFFF
 _PARTS_MAX: Final = 1024
+"""Of a text that is split."""
 _FORMAT_BYTES_MAX: Final = 32 << 20
 """One call may name a long value any number of times."""
-"""Of a text that is split."""
 _DATE_BYTES_MAX: Final = 1023
 _EARTH_RADIUS_M: Final = 6372797.560856
 BETWEEN_COORDINATES: Final = re.compile(rb"[ ,]\s*")
