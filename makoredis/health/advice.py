@@ -87,7 +87,8 @@ class Cause(Enum):
     )
     STANDBY = (
         "A promotion now would lack the source's latest writes.",
-        "Check that `makoredis follow` runs, and read its output. Run an unfinished `makoctl switchover` again.",
+        "Check that `makoredis follow` runs, and read its output. Repeat an unfinished `makoctl switchover`. "
+        "After `makoctl go-back`, stop this cluster.",
     )
     UNFINISHED_COPY = (
         "Keys may be missing, and clients may get LOADING.",

@@ -3,6 +3,7 @@
 import re
 import signal
 import socket
+import ssl
 import subprocess
 import sys
 import threading
@@ -15,7 +16,7 @@ from redis.sentinel import Sentinel
 
 from makoredis.client.wire import Address, Failed
 from makoredis.commands.table import TABLE
-from makoredis.copying.cutover import steps, users
+from makoredis.copying.cutover import destination, users
 from makoredis.copying.cutover.sentinels import Sentinels
 from tests.certificates import Authority
 from tests.cluster.processes import wait_for
@@ -258,9 +259,27 @@ def test_the_sentinels_get_an_address_at_which_the_target_listens(new_server, tm
     with Deployment(tmp_path / "old", replicas=0, sentinels=1) as old:
         sentinels = Sentinels(Address("127.0.0.1", old.sentinels[0], "default", ""), "m")
         sentinels.check(lambda facts: True)
-        assert steps._reachable(target, sentinels).host == "127.0.0.1"
+        assert destination.reachable(target, target, sentinels).host == "127.0.0.1"
         with pytest.raises(Failed, match="clients cannot reach the new master"):
-            steps._reachable(replace(target, host="127.0.0.2"), sentinels)
+            destination.reachable(replace(target, host="127.0.0.2"), target, sentinels)
+
+
+def test_clients_get_an_address_that_the_certificate_has(new_server, tmp_path):
+    authority = Authority(tmp_path / "ca")
+    context = ssl.create_default_context(cafile=authority.certificate)
+    context.check_hostname = False
+
+    def server(name, address):
+        files = dict(zip(("tls-cert-file", "tls-key-file"), authority.issue(name, address)))
+        return Address(
+            "127.0.0.1", with_tls(new_server, authority, files | {"tls-auth-clients": "no"})[1], "default", "", context
+        )
+
+    right, wrong = server("right", "127.0.0.1"), server("wrong", "192.0.2.1")
+    assert destination.certified(replace(right, host="localhost"), right) == right
+    assert destination.certified(wrong, wrong) == wrong, "its clients cannot have checked the name"
+    with pytest.raises(Failed, match="clients that check it would refuse"):
+        destination.certified(wrong, right)
 
 
 def test_a_rehearsal_leaves_the_old_deployment_as_it_was(new_server, tmp_path):

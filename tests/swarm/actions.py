@@ -17,6 +17,7 @@ NODES_MAX, SHARDS_MAX = 6, 5
 NOT_DRAWN = {
     "It reads and changes no data of a cluster.": "demo example",
     "It works on folders and hosts for ssh and systemd, which these clusters lack.": "init restart",
+    "It leaves the cluster read-only for good.": "go-*",
 }
 
 

@@ -10,15 +10,13 @@ Invariants:
 """
 
 import signal
-import socket
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
-from dataclasses import replace
-from ipaddress import ip_address
 from typing import Protocol
 
 from makoredis.base.uptime import monotonic
 from makoredis.client.wire import Address, Failed, Refused, Wire, Words, error_text
+from makoredis.copying.cutover.destination import reachable
 from makoredis.copying.cutover.guard import Guard, Stage
 from makoredis.copying.cutover.sentinels import REPLY_SECONDS, Sentinels
 from resp.replies import Error, Reply
@@ -96,7 +94,7 @@ class Cutover:
         self.destination = self._new.check()
         if self._sentinels is not None:
             self._sentinels.check_hold()
-            self.destination = _reachable(self.destination, self._sentinels)
+            self.destination = reachable(self.destination, self._old.address, self._sentinels)
 
     def begin(self) -> None:
         """Starts the guard, unless it runs already."""
@@ -214,36 +212,6 @@ def _noting(remedies: list[str]) -> Iterator[None]:
         yield
     except Failed as error:
         remedies.append(str(error))
-
-
-def _reachable(new: Address, sentinels: Sentinels) -> Address:
-    """Returns the new master's address in the form that the Sentinels use, after they have tried it."""
-    old, old_numbers, numbers = sentinels.named_host, _numbers(sentinels.named_host), _numbers(new.host)
-    is_local = all(ip_address(each).is_loopback for each in old_numbers)
-    numbers = [each for each in numbers if is_local or not (ip_address(each).is_loopback or each in ("::", "0.0.0.0"))]
-    if not numbers:
-        raise Failed(f"clients cannot reach the new master at {new.host}; name it by an address that they can reach")
-    hosts = sorted(numbers, key=lambda each: (":" in each) != (":" in old)) if old in old_numbers else [new.host]
-    problems: list[str] = []
-    for address in (replace(new, host=host) for host in hosts):
-        try:
-            with closing(Wire(replace(address, user="default", password=""), REPLY_SECONDS)) as wire:
-                wire.ask_all([(b"PING",)])
-            sentinels.try_master(address)
-            return address
-        except Refused as error:
-            kind = "without" if address.tls is None else "with"
-            problems.append(f"clients cannot reach the new master at {address.place} {kind} TLS ({error})")
-        except Failed as error:
-            problems.append(str(error))
-    raise Failed("; ".join(problems))
-
-
-def _numbers(host: str) -> list[str]:
-    try:
-        return [*dict.fromkeys(str(each[4][0]) for each in socket.getaddrinfo(host, None))]
-    except OSError, UnicodeError:  # it may be a master that is gone
-        return []
 
 
 def ask(address: Address, commands: Sequence[Words]) -> list[Reply]:

@@ -12,6 +12,7 @@ from makoredis.client.info import info_fields, info_of
 from makoredis.client.wire import Address, Failed, NoReply, Refused, Wire, Words
 from makoredis.copying.archive.archive import report
 from makoredis.copying.cutover import parameters, redis_role
+from makoredis.copying.cutover.destination import certified
 from makoredis.copying.cutover.redis_role import DEMOTE, PROMOTE
 from makoredis.copying.cutover.sentinels import REPLY_SECONDS, refuse_if_sentinel
 from makoredis.copying.cutover.steps import NotPromoted, ask
@@ -72,7 +73,7 @@ class NewRedis:
             ) from None
         if redis_role.setting(self.address, "replica-read-only") == "no":
             raise redis_role.takes_writes_as_replica(self.address)
-        return self.address
+        return certified(self.address, self._cluster.address) if self._cluster.moves_clients else self.address
 
     def prepare(self) -> None:
         """Proves that the Redis has no data of its own, and opens the port for it. It changes nothing there."""

@@ -60,6 +60,7 @@ def test_the_record_comes_and_goes_with_the_changes(tmp_path, nodes):
             assert stop(takeover, signal.SIGINT) == 0
             catch_up(source, standby)
             assert not ctl("-p", standby.port, "status")["takeovers"]
+        source.client().delete("mark")  # a takeover refuses keys that its source lacks
         with following(tmp_path, port_of(real), source, "--replace"), following(tmp_path, source, standby):
             source.client().pipeline().hset("hash", "f", 1).hpexpireat("hash", LATE + SHIFT_MS, "f").execute()
             source.client().set("expired", 1, pxat=1000 + SHIFT_MS)
