@@ -150,7 +150,7 @@ MEANINGS = {
     "min-replicas-to-write": "With fewer live replicas a leader refuses writes; 0 = never.",
     "notify-keyspace-events": "Which keyspace notifications are published. One value holds for the whole cluster.",
     "pidfile": "File that holds the process id while the server runs.",
-    "port": "Port for clients. In a YAML file, set the node's `port` instead.",
+    "port": "Port for clients. In a YAML file, it counts only for a sole node with `port: 0`.",
     "protected-mode": "Without a password, only local clients are served.",
     "proto-max-bulk-len": "Maximum length of an argument, and of a string built by APPEND, SETRANGE and similar "
     "commands.",

@@ -15,6 +15,8 @@ from makoredis.client.wire import Refused
 
 PREFIX = "MAKOREDIS_"
 NAMES = tuple(PREFIX + name for name in ("ADDRESSES", "USER", "PASSWORD", "TLS", "CACERT", "CERT", "KEY"))
+_OF_APPLICATIONS = tuple(PREFIX + name for name in ("SENTINELS", "MASTER_NAME", "SENTINEL_USER", "SENTINEL_PASSWORD"))
+"""An application's profile has these too. The tools do not use them."""
 
 
 @record
@@ -64,7 +66,7 @@ def read_profile(path: Path) -> Profile:
     for number, line in enumerate(map(str.strip, lines), 1):
         if line and not line.startswith("#"):
             name, separator, value = map(str.strip, line.partition("="))
-            if not separator or name not in NAMES:
+            if not separator or name not in NAMES + _OF_APPLICATIONS:
                 raise Refused(f"{path}:{number}: expected NAME=value, with one of these names: {', '.join(NAMES)}")
             values[name] = value[1:-1] if re.fullmatch(r"""(['"]).*\1""", value) else value
     try:

@@ -2,6 +2,7 @@
 
 A new authority is cross-signed by the old one, and hosts present that *bridge* behind their own certificate. So
 a peer that trusts either authority accepts both kinds of hosts, and the hosts can get their new files in any order.
+The authority of an old Redis is a previous one too, and with its key the old clients trust the hosts unchanged.
 """
 
 import secrets
@@ -11,7 +12,7 @@ from ipaddress import ip_address
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from makoredis.base.record import record
@@ -21,6 +22,8 @@ HOST_LIFE = timedelta(days=365)
 SKEW = timedelta(days=1)
 """A certificate is valid from this long ago, because a host's clock may be behind."""
 NAME_LENGTH_MAX = 64
+_OWN = "makoredis authority "
+_SigningKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
 
 @record
@@ -28,48 +31,82 @@ class Authority:
     key: ec.EllipticCurvePrivateKey
     certificate: x509.Certificate
     bridge: x509.Certificate | None = None
-    previous: x509.Certificate | None = None
-    """Both are set until the previous authority is retired."""
+    previous: tuple[x509.Certificate, ...] = ()
+    """Both are set until the previous authority is retired. An old Redis's may have several certificates."""
 
     def encoded(self) -> bytes:
         """Returns all of it, with the private key, as `decode` reads it."""
-        return certificates_pem(self.certificate, self.bridge, self.previous) + _key_pem(self.key)
+        return certificates_pem(self.certificate, self.bridge, *self.previous) + _key_pem(self.key)
 
     def trusted(self) -> bytes:
         """Returns the content of `ca.crt`."""
-        return certificates_pem(self.certificate, self.previous)
+        return certificates_pem(self.certificate, *self.previous)
+
+    def trusts_foreign(self) -> bool:
+        """Returns whether the previous authority is an old Redis's."""
+        return any(_OWN not in each.subject.rfc4514_string() for each in self.previous)
 
     def successor(self) -> "Authority":
-        new = new_authority()
-        end = self.certificate.not_valid_after_utc
-        bridge = _authority_request(new.certificate.subject, new.key, max(end, datetime.now(UTC)))
-        return Authority(new.key, new.certificate, _sign(bridge, self.certificate.subject, self.key), self.certificate)
+        return _successor((self.certificate,), self.certificate, self.key)
 
-    def issue(self, host: str) -> bytes:
+    def issue(self, host: str, *addresses: str) -> bytes:
         """Returns a host's certificate chain and new key. They share a file, so that they are replaced at once."""
         key = ec.generate_private_key(ec.SECP256R1())
         uses = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
+        names = dict.fromkeys((host, *addresses, "localhost", "127.0.0.1"))
         request = (
             _request(_subject(host), key, datetime.now(UTC) + HOST_LIFE, is_authority=False)
-            .add_extension(x509.SubjectAlternativeName([*map(_name, (host, "localhost", "127.0.0.1"))]), critical=False)
+            .add_extension(x509.SubjectAlternativeName([*map(_name, names)]), critical=False)
             .add_extension(uses, critical=False)
         )
-        return certificates_pem(_sign(request, self.certificate.subject, self.key), self.bridge) + _key_pem(key)
+        intermediates = [each for each in self.previous if self.bridge and each.issuer != each.subject]
+        return certificates_pem(_sign(request, self.certificate, self.key), self.bridge, *intermediates) + _key_pem(key)
 
 
 def new_authority() -> Authority:
-    key, subject = ec.generate_private_key(ec.SECP256R1()), _subject(f"makoredis authority {secrets.token_hex(4)}")
+    key, subject = ec.generate_private_key(ec.SECP256R1()), _subject(_OWN + secrets.token_hex(4))
     return Authority(key, _sign(_authority_request(subject, key, datetime.now(UTC) + AUTHORITY_LIFE), subject, key))
+
+
+def after_foreign(certificates: bytes, key_pem: bytes | None) -> Authority:
+    """Returns a new authority that trusts an old Redis's, which vouches for it if it has a key.
+
+    Raises: ValueError, TypeError.
+    """
+    previous = tuple(x509.load_pem_x509_certificates(certificates))
+    if key_pem is None:
+        new = new_authority()
+        return Authority(new.key, new.certificate, None, previous)
+    key = serialization.load_pem_private_key(key_pem, None)
+    if not isinstance(key, _SigningKey):
+        raise ValueError("the key is neither an RSA nor an ECDSA key")
+    issuer = next((each for each in previous if each.public_key() == key.public_key()), None)
+    if issuer is None:
+        raise ValueError("the key belongs to none of the certificates")
+    for limit in (each.value for each in issuer.extensions if isinstance(each.value, x509.BasicConstraints)):
+        if not limit.ca or limit.path_length == 0:
+            raise ValueError("that certificate may not sign another authority")
+    return _successor(previous, issuer, key)
+
+
+def _successor(previous: tuple[x509.Certificate, ...], issuer: x509.Certificate, key: _SigningKey) -> Authority:
+    new = new_authority()
+    bridge = _authority_request(new.certificate.subject, new.key, max(issuer.not_valid_after_utc, datetime.now(UTC)))
+    return Authority(new.key, new.certificate, _sign(bridge, issuer, key), previous)
 
 
 def decode(content: bytes) -> Authority:
     """Raises: ValueError, TypeError."""
     key = serialization.load_pem_private_key(content, None)
-    certificates = x509.load_pem_x509_certificates(content)
-    is_whole = len(certificates) in (1, 3) and certificates[0].public_key() == key.public_key()
-    if not isinstance(key, ec.EllipticCurvePrivateKey) or not is_whole:
+    own, *others = x509.load_pem_x509_certificates(content)
+    bridge = others.pop(0) if others and others[0].subject == own.subject else None
+    if (
+        not isinstance(key, ec.EllipticCurvePrivateKey)
+        or own.public_key() != key.public_key()
+        or (bridge and not others)
+    ):
         raise ValueError("its key and its certificates do not belong together")
-    return Authority(key, *certificates)
+    return Authority(key, own, bridge, tuple(others))
 
 
 def certificates_pem(*certificates: x509.Certificate | None) -> bytes:
@@ -122,6 +159,12 @@ def _authority_request(subject: x509.Name, key: ec.EllipticCurvePrivateKey, end:
     return _request(subject, key, end, is_authority=True)
 
 
-def _sign(request: x509.CertificateBuilder, issuer: x509.Name, key: ec.EllipticCurvePrivateKey) -> x509.Certificate:
+def _sign(request: x509.CertificateBuilder, issuer: x509.Certificate | x509.Name, key: _SigningKey) -> x509.Certificate:
+    """A name stands for a certificate that signs itself. A foreign issuer may derive its key's id in another way."""
     identifier = x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key())
+    if isinstance(issuer, x509.Certificate):
+        with suppress(x509.ExtensionNotFound):
+            own = issuer.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+            identifier = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(own)
+        issuer = issuer.subject
     return request.issuer_name(issuer).add_extension(identifier, critical=False).sign(key, hashes.SHA256())

@@ -1,15 +1,16 @@
 """The text of the files that `makoredis init` writes."""
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from hashlib import sha256
+from ipaddress import ip_address
 
-from makoredis.base.addresses import DEFAULT_PORT, address_text
-from makoredis.base.config import PEER_PORT_OFFSET
+from makoredis.admin.init.plan import Plan, Ports
+from makoredis.base.addresses import address_text
+from makoredis.base.record import record
 
-SENTINEL_PORT = 26379
-HTTP_PORT = 9380
 ETC = "/etc/makoredis"
+ARCHIVER_ETC = "/etc/makoredis-archive"
 ARCHIVE_FOLDER = "/var/lib/makoredis-archive"
 
 _BACKUP = "+mako|backup +mako|snapshot +dbsize"
@@ -38,6 +39,11 @@ RIGHTS = {
 }
 """These are the ACL rules of each user. The tools' are those of docs/security.md, "Least rights"."""
 
+ADMIN = "admin"
+_ROLES = {ADMIN: "~* &* +@all", **RIGHTS}
+ROLES = tuple(_ROLES)
+"""Each has a user, and a profile of its name."""
+
 PROMETHEUS = """\
 # Start Prometheus with this file, or copy its job and rules into yours. `makoredis init` updates targets.json.
 rule_files: [alerts.yml]
@@ -50,69 +56,97 @@ scrape_configs:
 """
 
 
-def places(hosts: Iterable[str]) -> str:
-    return ",".join(address_text(host, DEFAULT_PORT) for host in hosts)
+@record
+class Login:
+    user: str
+    password: str
 
 
-def users(passwords: Mapping[str, str]) -> str:
+def places(plan: Plan, port: int) -> str:
+    return ",".join(address_text(host, port) for host in plan.zones)
+
+
+def users(logins: Mapping[str, Login]) -> str:
     """Returns an `aclfile`, which has only the passwords' hashes."""
-    hashed = {name: sha256(passwords[name].encode()).hexdigest() for name in RIGHTS}
-    return "".join(f"user {name} on #{hashed[name]} {rules}\n" for name, rules in RIGHTS.items())
+    hashed = {role: sha256(login.password.encode()).hexdigest() for role, login in logins.items()}
+    return "".join(f"user {logins[role].user} on #{hashed[role]} {rules}\n" for role, rules in _ROLES.items())
 
 
-def profile(hosts: Iterable[str], user: str, password: str, cacert: str = "ca.crt") -> str:
+def profile(plan: Plan, login: Login, folder: str = "") -> str:
     return (
-        f"MAKOREDIS_ADDRESSES={places(hosts)}\n"
-        f"MAKOREDIS_USER={user}\n"
-        f"MAKOREDIS_PASSWORD={password}\n"
-        f"MAKOREDIS_CACERT={cacert}\n"
-    )
+        f"MAKOREDIS_ADDRESSES={places(plan, plan.ports.tls_port)}\n"
+        f"MAKOREDIS_USER={login.user}\n"
+        f"MAKOREDIS_PASSWORD={login.password}\n"
+        f"MAKOREDIS_CACERT={folder}ca.crt\n"
+    ) + f"MAKOREDIS_CERT={folder}client.pem\nMAKOREDIS_KEY={folder}client.pem\n" * plan.needs_certificates()
 
 
-def targets(hosts: Iterable[str]) -> str:
-    return json.dumps([{"targets": [address_text(host, HTTP_PORT) for host in hosts]}], indent=2) + "\n"
+def sentinel_profile(plan: Plan, login: Login) -> str:
+    """Returns the lines that an application's profile has beyond a tool's."""
+    return (
+        f"MAKOREDIS_SENTINELS={places(plan, plan.ports.sentinel_tls_port)}\n"
+        f"MAKOREDIS_MASTER_NAME={plan.sentinels.master_name if plan.sentinels else 'makoredis'}\n"
+    ) + f"MAKOREDIS_SENTINEL_USER={login.user}\nMAKOREDIS_SENTINEL_PASSWORD={login.password}\n" * bool(login.password)
 
 
-def configuration(host: str, zone: str, maxmemory: str) -> str:
+def targets(plan: Plan) -> str:
+    return json.dumps([{"targets": places(plan, plan.ports.http_port).split(",")}], indent=2) + "\n"
+
+
+def changing_ports(ports: Ports) -> str:
+    """Returns the lines of the ports that `init` changes later. They are parameters, which CONFIG REWRITE can write."""
+    values = {"port": ports.port, "sentinel-port": ports.sentinel_port, "sentinel-tls-port": ports.sentinel_tls_port}
+    return "".join(f"  {name}: {port}\n" for name, port in values.items())
+
+
+def configuration(plan: Plan, host: str) -> str:
+    parameters = {"tls-auth-clients": "no", **plan.parameters}
+    guard = "protected-mode: no" if plan.is_open else f"requirepass: {{file: {ETC}/requirepass}}"
     return f"""\
-# This host's node. It finds the others by the addresses in makoredis.env.
+# This host's node. It finds the others by the addresses in /etc/default/makoredis.
 replication_factor: 3
 durability: sync
 nodes:
   node:
-    host: "{"::" if ":" in host else "0.0.0.0"}"
+    host: "{_wildcards(host)}"
     announce_host: "{host}"
-    zone: "{zone}"
+    zone: "{plan.zones[host]}"
     dir: /var/lib/makoredis/data
-    port: 0
-    tls_port: {DEFAULT_PORT}
-    peer_port: {DEFAULT_PORT + PEER_PORT_OFFSET}
-    sentinel_tls_port: {SENTINEL_PORT}
-    http_port: {HTTP_PORT}
+    port: 0  # leaves it to the parameter
+    tls_port: {plan.ports.tls_port}
+    peer_port: {plan.ports.peer_port}
+    http_port: {plan.ports.http_port}
 parameters:
-  maxmemory: {maxmemory}
+{changing_ports(plan.ports)}\
+  maxmemory: {plan.maxmemory}
   maxmemory-clients: 15%
   archive-expected: yes
-  requirepass: {{file: {ETC}/requirepass}}
+  {guard}
   masterauth: {{file: {ETC}/masterauth}}
   aclfile: {ETC}/users.acl
   tls-cert-file: {ETC}/node.pem
   tls-key-file: {ETC}/node.pem
   tls-ca-cert-file: {ETC}/ca.crt
-  tls-auth-clients: no
   tls-cluster: yes
   tls-replication: yes
-"""
+""" + "".join(f"  {name}: {json.dumps(value)}\n" for name, value in parameters.items())
 
 
-def node_environment(hosts: Iterable[str]) -> str:
-    return f"OPTIONS=--join {places(hosts)}\n"
+def _wildcards(host: str) -> str:
+    """A name may have addresses of either family. `-` lets a machine without IPv6 start."""
+    try:
+        return "::" if ip_address(host).version == 6 else "0.0.0.0"
+    except ValueError:
+        return "0.0.0.0 -::"
 
 
-def archive_environment(hosts: Iterable[str], password: str, place: str) -> str:
-    login = profile(hosts, "archive", password, f"{ETC}/ca.crt")
-    bucket = "# AWS_ACCESS_KEY_ID=\n# AWS_SECRET_ACCESS_KEY=\n# AWS_ENDPOINT_URL=\n" * place.startswith("s3://")
-    return f"PLACE={place}\nOPTIONS=--keep 7d\n{login}{bucket}"
+def node_environment(plan: Plan) -> str:
+    return f"OPTIONS=--join {places(plan, plan.ports.tls_port)}\n"
+
+
+def archive_environment(plan: Plan, login: Login) -> str:
+    bucket = "# AWS_ACCESS_KEY_ID=\n# AWS_SECRET_ACCESS_KEY=\n# AWS_ENDPOINT_URL=\n" * plan.archive.startswith("s3://")
+    return f"PLACE={plan.archive}\nOPTIONS=--keep 7d\n{profile(plan, login, f'{ARCHIVER_ETC}/')}{bucket}"
 
 
 def archive_drop_in(place: str) -> str:

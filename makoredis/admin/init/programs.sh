@@ -1,5 +1,5 @@
 #!/bin/sh
-# Manages the programs of makoredis on a host, for install.sh and `makoredis restart`. Run it as root.
+# Manages the programs on a host, for install.sh, `makoredis init` and `makoredis restart`. Run it as root.
 # Each step can be repeated after an interruption. No installed version is changed or deleted.
 #
 #   unpack                      unpacks the package on standard input beside the other versions, and prints its folder
@@ -7,6 +7,8 @@
 #   keep RUN                    notes the present commands, once for each run of `makoredis restart`
 #   restore RUN COMMAND...      puts the noted commands back
 #   restart UNIT                restarts a service, and fails if it does not start
+#   known UNIT                  fails if the host has no such service
+#   disable UNIT                stops a service for good
 set -eu
 umask 022
 bin=/usr/local/bin kept=/opt/makoredis-previous commands="makoredis makoctl makobench"
@@ -70,5 +72,7 @@ restart)
     systemctl reset-failed "$2"
     systemctl restart "$2"
     ;;
+known) systemctl cat -- "$2" >/dev/null || fail "name the Sentinel's unit, as in --replace-sentinels=valkey-sentinel" ;;
+disable) systemctl disable --quiet --now -- "$2" ;;
 *) fail "programs.sh: unknown step $1" ;;
 esac

@@ -8,34 +8,27 @@
 import argparse
 import fcntl
 import hashlib
-import os
 import secrets
-import shlex
-import ssl
-import subprocess
 import sys
 import time
 from collections.abc import Callable, Collection
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from makoredis.admin.init import package
-from makoredis.admin.init.folder import OPERATOR, PROGRAMS, Folder, shipped
+from makoredis.admin.init.folder import OPERATOR, Folder
+from makoredis.admin.init.remote import SSH_USER_HELP, Remote
 from makoredis.admin.options import arguments
 from makoredis.admin.tools.key_tools import carry_out
-from makoredis.base.addresses import DEFAULT_PORT
 from makoredis.base.files import replace_file
 from makoredis.base.uptime import monotonic
-from makoredis.client.profile import read_profile
 from makoredis.client.progress import write_quietly
-from makoredis.client.wire import Address, Failed, Refused, Wire, plain
+from makoredis.client.wire import Failed, Refused
 
 NODE_UNIT, ARCHIVER_UNIT = "makoredis@node", "makoredis-archive"
 TIMEOUT_SECONDS = 600.0
-ASK_SECONDS = 10.0
 POLL_SECONDS = 0.5
 STEADY_SECONDS = 3.0
 """A restarted node must stay healthy for this long. That also gives the clients time to return to it."""
@@ -63,7 +56,7 @@ def main(words: list[str]) -> int:
     folder = "the folder of `makoredis init` (default: makoredis-cluster)"
     add("folder", nargs="?", default="makoredis-cluster", type=arguments.directory, help=folder)
     add("--package", type=package.package_file, metavar="FILE", help=f"upgrade to {package.HELP}")
-    add("--ssh-user", metavar="USER", help="root, or a user with sudo without a password (default: that of ssh)")
+    add("--ssh-user", metavar="USER", help=SSH_USER_HELP)
     timeout = f"how long a node may take to start, and to become healthy (default: {TIMEOUT_SECONDS:.0f})"
     add("--timeout", type=arguments.timeout, default=TIMEOUT_SECONDS, metavar="SECONDS", help=timeout)
     options = parser.parse_args(words)
@@ -88,12 +81,10 @@ class Restart:
     """One call of the command. Its methods raise Failed, Refused and OSError."""
 
     def __init__(self, folder: Folder, new: Path | None, user: str | None, timeout_seconds: float) -> None:
-        self._folder, self._package, self._user, self._timeout_seconds = folder, new, user, timeout_seconds
+        self._folder, self._package, self._timeout_seconds = folder, new, timeout_seconds
         self._hosts = [*folder.plan.zones]
         self._file = folder.path / OPERATOR / "restart.json"
-        self._login = read_profile(folder.path / OPERATOR / "admin.profile")
-        self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self._tls.load_verify_locations(cadata=folder.authority.trusted().decode())
+        self._remote = Remote(folder, user, timeout_seconds)
         self._progress = self._read_progress(hashlib.sha256(new.read_bytes()).hexdigest() if new else "")
         self._unpacked: dict[str, str] = {}
         """This has the package's folder on each host."""
@@ -192,24 +183,10 @@ class Restart:
         self._ssh(host, "restart", unit)
 
     def _ssh(self, host: str, *words: str, stdin: Path | None = None) -> str:
-        """Runs a step of programs.sh as root. Returns its output; its errors go to the terminal."""
-        step = shlex.join(["sh", "-c", shipped(f"init/{PROGRAMS}").decode(), PROGRAMS, *words])
-        remote = f'exec $([ "$(id -u)" = 0 ] || echo sudo) {step}'
-        command = ["ssh", "--", f"{self._user}@{host}" if self._user else host, remote]
-        try:
-            with open(stdin or os.devnull, "rb") as source:
-                done = subprocess.run(command, stdin=source, stdout=subprocess.PIPE, timeout=self._timeout_seconds)
-        except subprocess.TimeoutExpired:
-            raise Failed(f"`{' '.join(words)}` has not ended on {host} in {self._timeout_seconds:g} s") from None
-        if done.returncode:
-            raise Failed(f"`{' '.join(words)}` has failed on {host}, with status {done.returncode}")
-        return done.stdout.decode(errors="replace")
+        return self._remote.ssh(host, *words, stdin=stdin)
 
     def _ask(self, host: str, *words: bytes) -> Any:
-        address = Address(host, DEFAULT_PORT, self._login.user or "default", self._login.password, self._tls)
-        with closing(Wire(address, ASK_SECONDS)) as wire:
-            wire.ask(b"HELLO", b"3")
-            return plain(wire.ask(b"MAKO", *words))
+        return self._remote.ask(host, b"MAKO", *words)
 
     def _answers(self, host: str) -> bool:
         try:

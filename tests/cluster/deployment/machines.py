@@ -1,21 +1,24 @@
 """Machines for `makoredis init`: each has its own network, /etc, /var/lib, /opt and /usr/local/bin.
 
-`ssh` enters another machine, and `systemctl` notes which units are enabled. `Machine.boot` then plays systemd: it runs
-each unit's command as its user, with its environment and its restrictions. `systemctl restart` waits for
-`Machine.serve_restarts`.
+`ssh` enters another machine, and `systemctl` keeps each unit's state in a file. A thread plays systemd for each
+machine: it runs each unit's command as its user, with its environment and its restrictions.
+A service that ends has failed.
 """
 
 import os
 import re
 import shlex
 import shutil
-import signal
 import subprocess
 import sys
 import sysconfig
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
+from threading import Event, RLock
 
-from tests.cluster.namespaces import Network
+from tests.cluster.namespaces import Network, Unavailable
 from tests.cluster.processes import ROOT, WAIT_SECONDS, wait_for
 
 UID = 64_123
@@ -27,14 +30,18 @@ _PLAYED = {"ExecStart", "User", "EnvironmentFile", "LoadCredential", "StateDirec
 _HARMLESS = re.compile(r"Type|Timeout\w+|Restart\w*|LimitNOFILE|StateDirectoryMode|ReadWritePaths")
 _SYSTEMCTL = """
 for unit; do :; done
+state() { cat "/etc/states/$unit" 2>/dev/null || echo dead; }
+become() { echo "$1" > "/etc/states/.$unit" && mv "/etc/states/.$unit" "/etc/states/$unit"; }
+settle() { while state | grep -qE 'start|stop'; do sleep 0.1; done; }
 case $1 in
-    is-enabled) [ -e "/etc/enabled/$unit" ] ;;
-    enable) touch "/etc/enabled/$unit" ;;
-    daemon-reload | reset-failed) ;;
-    restart)
-        rm -f /etc/restarted && echo "$unit" > /etc/request && mv /etc/request /etc/restart
-        until [ -s /etc/restarted ]; do sleep 0.1; done
-        exit "$(cat /etc/restarted)" ;;
+    is-enabled | cat) [ -e "/etc/enabled/$unit" ] || { [ "$1" = cat ] && [ -e "/etc/states/$unit" ]; } ;;
+    is-failed) [ "$(state)" = failed ] ;;
+    show) case $4 in SubState) state ;; NRestarts) echo 0 ;; esac ;;
+    enable) touch "/etc/enabled/$unit"; [ "$(state)" = running ] || become start ;;
+    disable) rm -f "/etc/enabled/$unit"; become stop; settle ;;
+    reset-failed) [ "$(state)" != failed ] || become dead ;;
+    restart) become restart; settle; [ "$(state)" = running ] ;;
+    daemon-reload) ;;
     *) exit 1 ;;
 esac
 """
@@ -46,10 +53,14 @@ def _script(path: Path, text: str) -> None:
 
 
 class Machine:
-    def __init__(self, folder: Path, name: str, namespace: str, hosts: dict[str, str]) -> None:
+    def __init__(self, folder: Path, name: str, network: Network, namespace: str, hosts: dict[str, str]) -> None:
         self.root, self.name = folder / name, name
+        self.network, self.namespace, self.address = network, namespace, hosts.get(name, "")
         self.services: dict[str, subprocess.Popen[bytes]] = {}
-        for each in ("etc/systemd/system", "etc/enabled", "var/lib", "usr/local/bin", "opt"):
+        self._starts: dict[str, int] = {}
+        """By service, how long its log was at its last start."""
+        self._lock = RLock()
+        for each in ("etc/systemd/system", "etc/enabled", "etc/states", "var/lib", "usr/local/bin", "opt"):
             (self.root / each).mkdir(parents=True)
         etc, programs = self.root / "etc", self.root / "usr/local/bin"
         (etc / "passwd").write_text(f"root:x:0:0::/root:/bin/sh\nmakoredis:x:{UID}:{UID}::/nonexistent:/bin/false\n")
@@ -61,6 +72,7 @@ class Machine:
             _script(programs / program, f'{_PYTHON} -c "from makoredis.__main__ import *; exit({function}())" "$@"')
         _script(programs / "python", f'{_PYTHON} "$@"')
         _script(programs / "systemctl", _SYSTEMCTL)
+        _script(programs / "journalctl", f'for unit; do :; done; tail "{self.root}/$unit.log"')
         _script(programs / "ssh", f'[ "$1" = -- ]\nexec "{folder}/${{2#*@}}/enter" sh -c "$3"')
         binds = "; ".join(f"mount --bind {self.root}/{each} /{each}" for each in ("etc", "var/lib", "usr/local/bin"))
         if (python := Path(sys.base_prefix).resolve()).is_relative_to("/opt"):
@@ -79,26 +91,44 @@ class Machine:
 
     def boot(self) -> None:
         """Starts the enabled units that are not running."""
-        for name in {each.name for each in self.path("/etc/enabled").iterdir()} - self.services.keys():
-            with (self.root / f"{name}.log").open("ab") as log:
-                command = [self.root / "enter", "sh", "-ec", self._start_script(name)]
-                self.services[name] = subprocess.Popen(command, cwd="/", stdout=log, stderr=log)
+        with self._lock:
+            for name in {each.name for each in self.path("/etc/enabled").iterdir()} - self.services.keys():
+                self.start(name, "sh", "-ec", self._start_script(name))
 
-    def serve_restarts(self) -> None:
-        """Carries out a waiting `systemctl restart`. As with `Type=notify`, a node has started when it is ready."""
-        if not (request := self.path("/etc/restart")).exists():
-            return
-        name = request.read_text().strip()
-        request.unlink()
-        old, log = self.services.pop(name), self.root / f"{name}.log"
-        old.terminate()
-        old.wait(WAIT_SECONDS)
-        before = log.read_text().count("ready on")
-        self.boot()
-        new = self.services[name]
-        if "@" in name:
-            wait_for(lambda: new.poll() is not None or log.read_text().count("ready on") > before, "the start ends")
-        self.path("/etc/restarted").write_text(f"{int(new.poll() is not None)}\n")
+    def start(self, name: str, *words: object) -> None:
+        """Runs a command as a service."""
+        with self._lock, (self.root / f"{name}.log").open("ab") as log:
+            self._starts[name] = log.tell()
+            command = [self.root / "enter", *map(str, words)]
+            self.services[name] = subprocess.Popen(command, cwd="/", stdout=log, stderr=log)
+            self._become(name, "start")
+
+    def state(self, name: str) -> str:
+        return self.path(f"/etc/states/{name}").read_text().strip()
+
+    def _become(self, name: str, state: str) -> None:
+        self.path("/etc/states/.new").write_text(f"{state}\n")
+        self.path("/etc/states/.new").replace(self.path(f"/etc/states/{name}"))
+
+    def supervise(self) -> None:
+        """Does what `systemctl` has requested. As with `Type=notify`, a node has started when it is ready."""
+        with self._lock:
+            for name in [each.name for each in self.path("/etc/states").glob("[!.]*")]:
+                state, process = self.state(name), self.services.get(name)
+                if state in ("stop", "restart") and process is not None:
+                    process.terminate()
+                    self.services.pop(name).wait(WAIT_SECONDS)
+                elif state == "stop":
+                    self._become(name, "dead")
+                elif state in ("start", "restart") and process is None:
+                    self.start(name, "sh", "-ec", self._start_script(name))
+                elif process is not None and process.poll() is not None:
+                    self.kill(name)
+                elif state == "start" and ("@" not in name or b"ready on" in self._log_of_start(name)):
+                    self._become(name, "running")
+
+    def _log_of_start(self, name: str) -> bytes:
+        return (self.root / f"{name}.log").read_bytes()[self._starts[name] :]
 
     def use_openssh(self, key: Path) -> None:
         """Replaces the stand-in for `ssh`, and runs `sshd` in this machine's network. All machines share one key."""
@@ -111,9 +141,7 @@ class Machine:
         server = (
             f"/usr/sbin/sshd -De -f none -h {key} -o AuthorizedKeysFile={key}.pub -o StrictModes=no -o PidFile=none"
         )
-        with (self.root / "sshd.log").open("wb") as log:
-            command = [self.root / "enter", "sh", "-ec", f"mount -t tmpfs none /run; mkdir /run/sshd; exec {server}"]
-            self.services["sshd"] = subprocess.Popen(command, cwd="/", stdout=log, stderr=log)
+        self.start("sshd", "sh", "-ec", f"mount -t tmpfs none /run; mkdir /run/sshd; exec {server}")
         wait_for(lambda: "listening" in (self.root / "sshd.log").read_text(), "sshd listens")
 
     def _start_script(self, name: str) -> str:
@@ -138,21 +166,53 @@ class Machine:
         return "\n".join([*lines, f"cd {unit.get('WorkingDirectory', '/')}", f"exec {as_user} {unit['ExecStart']}"])
 
     def kill(self, *names: str) -> None:
-        for name in names or [*self.services]:
-            process = self.services.pop(name)
-            process.send_signal(signal.SIGKILL)
-            process.wait()
+        with self._lock:
+            for name in names or [*self.services]:
+                process = self.services.pop(name)
+                process.kill()
+                process.wait()
+                self._become(name, "failed")
 
     def output(self) -> str:
         return "".join(f"--- {self.name}: {log.name}\n{log.read_text()}" for log in sorted(self.root.glob("*.log")))
 
 
-def machines_of(network: Network, folder: Path, names: str) -> dict[str, Machine]:
-    """Returns a machine in each namespace, and `operator` on the bridge."""
-    hosts = {name: network.address(number) for number, name in enumerate(names, 1)}
-    namespaces = {**dict(zip(names, network.names)), "operator": network.hub}
-    mask = os.umask(0o022)
-    try:
-        return {name: Machine(folder, name, namespace, hosts) for name, namespace in namespaces.items()}
-    finally:
-        os.umask(mask)
+@contextmanager
+def running_machines(folder: Path, names: Sequence[str]) -> Iterator[dict[str, Machine]]:
+    """Yields a machine for each name, and `operator` on their bridge. Raises: Unavailable."""
+    if not all(map(shutil.which, ("unshare", "setpriv", "useradd"))):
+        raise Unavailable("needs unshare, setpriv and useradd")
+    with Network(len(names)) as network:
+        hosts = {name: network.address(number) for number, name in enumerate(names, 1)}
+        namespaces = {**dict(zip(names, network.names)), "operator": network.hub}
+        mask = os.umask(0o022)
+        try:
+            made = {name: Machine(folder, name, network, namespace, hosts) for name, namespace in namespaces.items()}
+        finally:
+            os.umask(mask)
+        as_user = ("setpriv", "--reuid", UID, "--regid", UID, "--clear-groups")
+        if (done := made[names[0]].run(*as_user, "python", "-c", f"open('{ROOT}/setup.py')")).returncode:
+            raise Unavailable(f"needs mount namespaces, and sources that other users can read: {done.stderr}")
+        with _systemd([*made.values()]):
+            yield made
+
+
+@contextmanager
+def _systemd(machines: list[Machine]) -> Iterator[None]:
+    def supervise(machine: Machine) -> None:
+        while not is_done.wait(0.1):
+            machine.supervise()
+
+    is_done = Event()
+    with ThreadPoolExecutor(len(machines)) as pool:
+        threads = [pool.submit(supervise, machine) for machine in machines]
+        try:
+            yield
+        finally:
+            is_done.set()
+            pool.shutdown()
+            for machine in machines:
+                machine.kill()
+                print(machine.output())
+            for thread in threads:
+                thread.result()

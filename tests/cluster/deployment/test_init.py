@@ -4,12 +4,13 @@ import json
 import re
 import shlex
 import shutil
+import socket
 import time
 
 import pytest
 
-from tests.cluster.deployment.machines import UID, machines_of
-from tests.cluster.namespaces import Network, Unavailable
+from tests.cluster.deployment.machines import UID, running_machines
+from tests.cluster.namespaces import Unavailable, ip
 from tests.cluster.processes import ROOT, WAIT_SECONDS, wait_for
 
 FOLDER = "makoredis-cluster"
@@ -17,30 +18,21 @@ APPLICATION = """
 import sys, redis
 profile = dict(line.strip().split("=", 1) for line in open("makoredis-cluster/operator/app.profile"))
 tls = {"ssl": True, "ssl_ca_certs": sys.argv[1], "ssl_check_hostname": True, "socket_timeout": 30}
-sentinel = redis.Sentinel([(host, 26379) for host in sys.argv[2]], sentinel_kwargs=tls)
-client = sentinel.master_for("makoredis", username="app", password=profile["MAKOREDIS_PASSWORD"], **tls)
+places = [place.split(":") for place in profile["MAKOREDIS_SENTINELS"].split(",")]
+sentinel = redis.Sentinel([(host, int(port)) for host, port in places], sentinel_kwargs=tls)
+login = {"username": profile["MAKOREDIS_USER"], "password": profile["MAKOREDIS_PASSWORD"]}
+client = sentinel.master_for(profile["MAKOREDIS_MASTER_NAME"], **login, **tls)
 print(client.incr("orders"))
 """
 
 
 @pytest.fixture
 def machines(tmp_path):
-    if not all(map(shutil.which, ("unshare", "setpriv", "useradd"))):
-        pytest.skip("needs unshare, setpriv and useradd")
     try:
-        with Network(4) as network:
-            made = machines_of(network, tmp_path, "abcd")
-            as_user = ("setpriv", "--reuid", UID, "--regid", UID, "--clear-groups")
-            if (done := made["a"].run(*as_user, "python", "-c", f"open('{ROOT}/setup.py')")).returncode:
-                pytest.skip(f"needs mount namespaces, and sources that other users can read: {done.stderr}")
-            try:
-                yield made
-            finally:
-                for machine in made.values():
-                    machine.kill()
-                    print(machine.output())
+        with running_machines(tmp_path, "abcd") as made:
+            yield made
     except Unavailable as reason:
-        pytest.skip(f"no network namespaces: {reason}")
+        pytest.skip(f"no machines: {reason}")
 
 
 class Operator:
@@ -54,8 +46,6 @@ class Operator:
 
     def deploy(self, hosts):
         self.run(f"{FOLDER}/deploy.sh {' '.join(hosts)}")
-        for host in hosts:
-            self.machines[host].boot()
 
     def ctl(self, line, user="admin", status=0):
         done = self.own.run("makoctl", "--profile", f"{FOLDER}/operator/{user}.profile", "--json", *line.split())
@@ -77,24 +67,24 @@ class Operator:
         since_us = time.time() * 1e6
         return wait_for(status, "the cluster is healthy, and the archive is current", 2 * WAIT_SECONDS)
 
-    def order(self, hosts, authority=f"{FOLDER}/operator/ca.crt"):
+    def order(self, authority=f"{FOLDER}/operator/ca.crt"):
         """Returns what an application prints that finds its master by Sentinel, and checks host names."""
-        done = self.own.run("python", "-c", APPLICATION, authority, hosts)
+        done = self.own.run("python", "-c", APPLICATION, authority)
         return done.stdout.strip() or done.stderr
 
 
 def test_five_commands_make_a_cluster_that_outlives_a_host_and_its_authority(machines):
+    _use_only_ipv6(machines)
     operator, page = Operator(machines), (ROOT / "docs/production.md").read_text("utf-8")
-    (recipe,) = re.findall(r"```\n(makoredis init .*?)```", page, re.DOTALL)
+    (recipe,) = re.findall(r"```\n(makoredis init --hosts .*?)```", page, re.DOTALL)
     recipe = re.sub(r" --package \S+", "", recipe)  # these hosts have makoredis; test_restart_command.py has bare ones
     *steps, check = re.sub(r"db([123])", lambda match: "abc"[int(match[1]) - 1], recipe).splitlines()
     assert len(steps) < 5
     for line in steps:
         operator.run(line)
-    for host in "abc":
-        machines[host].boot()
+    assert operator.ctl("status", "status")["archives"], "deploy.sh has waited for the nodes and the archive"
     status = operator.await_health("abc")
-    assert operator.run(check).startswith("healthy") and operator.order("abc") == "1"
+    assert operator.run(check).startswith("healthy") and operator.order() == "1"
     _check_the_list(operator, status)
 
     # The host of the leader dies, which is also the archiver's and the profiles' first address.
@@ -105,11 +95,11 @@ def test_five_commands_make_a_cluster_that_outlives_a_host_and_its_authority(mac
     machines["c"].boot()
     operator.run("makoredis init --add d")
     operator.deploy("d")
-    wait_for(lambda: len(operator.ctl("status", status=None).get("nodes", ())) == 4, "d has joined", WAIT_SECONDS)
+    assert len(operator.ctl("status")["nodes"]) == 4
     operator.run("makoredis init --remove a")
     operator.ctl(f"remove {ids['a']}")
     operator.await_health("bcd")
-    assert operator.order("bcd") == "2"
+    assert operator.order() == "2"
 
     # The authority is replaced host by host. A node that restarts in between needs new connections to all.
     shutil.copy(operator.own.path(f"{FOLDER}/operator/ca.crt"), operator.own.path("old.crt"))
@@ -120,23 +110,24 @@ def test_five_commands_make_a_cluster_that_outlives_a_host_and_its_authority(mac
     machines["b"].boot()
     operator.await_health("bcd")
     operator.deploy("cd")
-    assert operator.order("bcd", "old.crt") == "3"
+    assert operator.order("old.crt") == "3"
     operator.run("makoredis init --retire-authority")
     operator.deploy("bcd")
     machines["d"].kill()  # it is reinstalled under its old name
-    for folder in ("/etc/makoredis", "/var/lib/makoredis"):
+    for folder in ("/etc/makoredis", "/etc/default", "/var/lib/makoredis"):
         shutil.rmtree(machines["d"].path(folder))
+    machines["d"].path("/etc/enabled/makoredis@node").unlink()
     operator.deploy("d")
-    assert "certificate verify failed" in operator.order("bcd", "old.crt")
+    assert "certificate verify failed" in operator.order("old.crt")
     operator.await_health("bcd")
-    assert operator.order("bcd") == "4"
+    assert operator.order() == "4"
     assert _slowlog(machines["b"]), "no deployment has undone CONFIG REWRITE"
 
     # The archive restores with the operator's key.
     operator.await_health("bcd")
     place, key = machines["c"].path("/var/lib/makoredis-archive"), f"{FOLDER}/operator/archive.key"
     operator.ctl(f"restore --replace --match orders --at latest --key-file {key} {place}", "import")
-    assert operator.order("bcd") == "5"
+    assert operator.order() == "5"
 
     operator.run("makoredis init other --hosts b,c,d")
     assert "belongs to another cluster" in operator.run("other/deploy.sh b", 1)
@@ -147,25 +138,64 @@ def test_an_installation_that_could_not_work_is_refused(machines):
     operator.run("makoredis init --hosts a,b,c --archiver d --archive /var/lib/volume")
 
     a.path("/etc/systemd/system/makoredis@.service").write_text("# an earlier unit, which would not pass --join")
-    b.path("/etc/hosts").write_text("fd00::2 b\n")
-    c.path("/etc/makoredis").mkdir()
-    c.path("/etc/makoredis/origin.new").touch()  # an installation was killed
+    b.path("/etc/default").mkdir()
+    b.path("/etc/default/makoredis").write_text("OPTIONS=--join elsewhere:6380\n")
+    c.path("/etc/makoredis").mkdir()  # an installation was killed
     d.path("/var/lib/volume").mkdir()
     output = operator.run(f"{FOLDER}/deploy.sh a b c d", 1)
-    assert "makoredis@.service is from another installation" in output and "b has no IPv4 address" in output
+    assert "makoredis@.service is from another installation" in output and "default/makoredis is from another" in output
     assert "chown makoredis-archive /var/lib/volume" in output
     assert [each.name for each in (a, b, c, d) if any(each.path("/etc/enabled").iterdir())] == ["c"]
 
     assert d.run("chown", "makoredis-archive", "/var/lib/volume").returncode == 0
-    operator.run(f"{FOLDER}/deploy.sh d")
+    assert "waits until the other first hosts" in operator.run(f"{FOLDER}/deploy.sh d")
     assert d.path("/etc/enabled/makoredis-archive").exists()
 
     # A removed node would join again if it were started.
-    c.path("/etc/enabled/makoredis@node").unlink()
+    assert c.run("systemctl", "disable", "--now", "makoredis@node").returncode == 0
     for change in ("--add e", "--remove c", "--archiver c"):
         operator.run(f"makoredis init {change}")
     operator.run(f"{FOLDER}/deploy.sh c")
     assert [each.name for each in c.path("/etc/enabled").iterdir()] == ["makoredis-archive"]
+
+
+def test_a_failed_first_start_fails_the_deployment_and_plain_ports_close_for_good(machines):
+    operator, b = Operator(machines), machines["b"]
+    ports = "--tls-port 7000 --sentinel-tls-port 7001 --peer-port 7002 --port 7003 --sentinel-port 7004"
+    operator.run(f"makoredis init --hosts a,b,c {ports}")
+    listen = "import signal, socket; held = socket.create_server(('', 7001)); print(1, flush=True); signal.pause()"
+    b.start("other", "python", "-c", listen)
+    wait_for(b.path("other.log").read_text, "another program has the port")
+    operator.own.path(f"{FOLDER}/c/archive.key").write_text("")
+    output = operator.run(f"{FOLDER}/deploy.sh a b c", 1)
+    assert "makoredis@node on b has failed" in output and "port 7001: Address already in use" in output
+
+    b.kill("other")
+    assert "makoredis-archive on c has failed" in operator.run(f"{FOLDER}/deploy.sh b c", 1)
+    shutil.copy(operator.own.path(f"{FOLDER}/operator/archive.key"), machines["c"].path("/etc/makoredis-archive"))
+    operator.deploy("c")
+    assert len(operator.await_health("abc")["nodes"]) == 3
+
+    with b.network.inside(), socket.create_connection((b.address, 7003)):
+        assert "are connected without TLS" in operator.run("makoredis init --close-plain-ports", 1)
+    operator.run("makoredis init --close-plain-ports")
+    b.kill("makoredis@node")
+    operator.run("makoredis init --add d")
+    operator.deploy("bd")
+    operator.await_health("abcd")
+    closed = {"port": "0", "sentinel-port": "0"}
+    assert [*operator.ctl("each CONFIG GET port sentinel-port")["answers"].values()] == [closed] * 4
+    assert "  port: 0\n  sentinel-port: 0\n" in operator.own.path(f"{FOLDER}/a/makoredis.yml").read_text()
+    assert operator.order() == "1"
+
+
+def _use_only_ipv6(machines):
+    """Gives the hosts' names no other address."""
+    addresses = {name: f"fd00::{number}" for number, name in enumerate(machines, 1)}
+    for name, machine in machines.items():
+        device = "bridge" if name == "operator" else "eth0"
+        ip("-n", machine.namespace, "address", "add", f"{addresses[name]}/64", "dev", device, "nodad")
+        machine.path("/etc/hosts").write_text("".join(f"{address} {host}\n" for host, address in addresses.items()))
 
 
 def _slowlog(machine):
@@ -186,6 +216,9 @@ def _check_the_list(operator, status):
     for machine in (operator.machines[host] for host in "abc"):
         public = {file.name for file in machine.path("/etc/makoredis").iterdir() if file.stat().st_mode & 0o077}
         assert public == {"ca.crt", "origin"} and _slowlog(machine)
+        # Under fs.protected_regular, root cannot write another user's file in a sticky folder that others may write.
+        assert machine.path("/etc/makoredis").stat().st_mode & 0o1022 == 0
+        assert machine.path("/etc/default/makoredis").stat().st_uid == 0
         assert machine.path("/var/lib/makoredis/data").stat().st_uid == UID
     assert operator.machines["c"].path("/var/lib/makoredis-archive").stat().st_uid not in (0, UID)
     (group,) = json.loads(operator.own.path(f"{FOLDER}/operator/targets.json").read_text())

@@ -7,10 +7,7 @@ import os
 import shutil
 import subprocess
 import time
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 from pathlib import Path
-from threading import Event
 
 import pytest
 
@@ -37,23 +34,6 @@ while not os.path.exists("stop"):
     time.sleep(0.02)
 assert client.scard("acknowledged") == count > 0
 """
-
-
-@contextmanager
-def systemd(machines):
-    def serve():
-        while not is_done.wait(0.1):
-            for machine in machines.values():
-                machine.serve_restarts()
-
-    is_done = Event()
-    with ThreadPoolExecutor() as pool:
-        serving = pool.submit(serve)
-        try:
-            yield
-        finally:
-            is_done.set()
-            serving.result()
 
 
 def packages(machines, folder):
@@ -89,7 +69,7 @@ def test_an_upgrade_rolls_back_a_bad_package_and_continues_after_a_kill(machines
     ids = {node["client_address"][0]: node["id"] for node in operator.ctl("status")["nodes"]}
     operator.ctl(f"transfer {ids['a']} --shard all")
 
-    with systemd(machines), start(operator, "python", "-c", LOAD) as load:
+    with start(operator, "python", "-c", LOAD) as load:
         try:
             assert "b, which runs its old one again" in operator.run(f"makoredis restart --package {bad}", 1)
             assert set(versions(operator).values()) == {PREVIOUS_VERSION}
@@ -107,6 +87,12 @@ def test_an_upgrade_rolls_back_a_bad_package_and_continues_after_a_kill(machines
 
     machines["b"].kill("makoredis@node")
     assert "Nothing was restarted" in operator.run("makoredis restart", 1)
+
+    # The new scripts keep the layout of these hosts, and start the failed node.
+    operator.run("makoredis init --renew")
+    operator.deploy("bc")
+    operator.await_health("abc")
+    assert machines["c"].path("/etc/makoredis").stat().st_uid == 0
 
 
 def test_three_bare_hosts_become_a_cluster(machines, tmp_path):

@@ -52,7 +52,7 @@ def test_only_the_owner_reads_the_secrets_and_no_host_gets_more_than_it_needs():
         for user, secret in (*passwords.items(), ("authority", key))
         if secret in text and not name.startswith("operator/")
     }
-    assert on_hosts == {("a", "admin"), ("10.0.0.2", "admin"), ("fd00::3", "admin"), ("vault", "archive")}
+    assert on_hosts == {("vault", "archive")}
     assert b"ReadWritePaths=/mnt/archive" in files["vault/place.conf"] and "vault/node.pem" not in files
 
 
@@ -144,6 +144,13 @@ def test_an_authority_that_ends_soon_renews_nothing(monkeypatch, capsys):
         ("new --hosts x,y,z --archive relative", "absolute path"),
         ("new --hosts x,y,z --archive /home/ann/archive", "hides"),
         ("--renew --maxmemory 2gb", "go with --hosts"),
+        ("--add x --port 6379", "go with --hosts"),
+        ("new --hosts x,y,z --port 6380", "6380 has two purposes"),
+        ("new --hosts x,y,z --sentinel-port 5000", "pass --port too"),
+        ("new --hosts x,y,z --master-name m", "goes with --from"),
+        ("--replace-sentinels", "knows no Sentinels"),
+        ("--replace-sentinels makoredis-cluster", "not a Sentinel's unit"),
+        ("--close-plain-ports", "only TLS already"),
     ],
 )
 def test_a_refusal_changes_nothing(line, error, capsys):
@@ -166,7 +173,8 @@ def test_an_edited_list_of_hosts_is_updated_or_named(start, end, capsys):
     (FOLDER / "operator/status.profile").write_text("# emptied\n")
     before = snapshot()
     assert init("--add b") == 0
-    assert all(snapshot()[name] == before[name].replace(b"]:6380", b"]:6380,b:6380") != before[name] for name in names)
+    for name in names:
+        assert snapshot()[name] == re.sub(rb"](:6380|:26379)", rb"]\1,b\1", before[name]) != before[name]
     assert re.findall(r"no list of hosts in (\S+);", capsys.readouterr().out) == [f"{FOLDER}/operator/status.profile"]
 
 
