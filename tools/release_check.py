@@ -48,6 +48,11 @@ PARTS = {
     "--ignore tests/cluster/upgrades --ignore tests/swarm/test_bounds.py",  # see `upgrade` and `bounds`
     **{f"chaos-{number}": f"{_PYTHON} -m tools.chaos --seconds 900" for number in range(1, 5)},
     "upgrade": f"{_PYTEST} tests/cluster/upgrades && {_PYTHON} -m tools.chaos upgrade --runs 5",
+    **{
+        f"life{first}": f"{_PYTEST} -s "
+        + shlex.join(f"tests/cluster/deployment/test_life.py::test_a_whole_life[{first + each}]" for each in range(5))
+        for first in range(1, 21, 5)
+    },
     "bounds": f"{_PYTEST} -n 2 tests/swarm/test_bounds.py",
     "package": f"make dist && {_PYTHON} -m tools.check_package dist/makoredis-*-linux-*.tar.gz",
     "python315": f"rm -rf {_CLONE} && git clone --quiet . {_CLONE} && "
@@ -56,7 +61,8 @@ PARTS = {
     f"{_PYTHON} -m makobench compare --big --row collections --beside {_OLD}/.venv/bin/makoredis",
     "scaling": f"{_BUILD_OLD} && {_PYTHON} -m tools.scaling {_OLD}",
 }
-"""Each part is a shell command. An hour of seeds has four parts, so that an interruption loses little."""
+"""Each part is a shell command. An hour of seeds has four parts, as have the twenty lives of a deployment, so
+that an interruption loses little."""
 INTERRUPTED = (-signal.SIGINT, 128 + signal.SIGINT, 2)
 """These are the statuses of Python, of a shell and of pytest after Ctrl-C."""
 
