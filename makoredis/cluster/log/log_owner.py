@@ -108,6 +108,7 @@ class LogOwner:
         """Where writes are not synced at once."""
         self._unsynced_until = 0
         """The last entry that may have been acknowledged without a sync."""
+        self._synced_all = False
         self.log_size = LogSize()
         """Of what the last checkpoint does not hold."""
         self.gathering = Gathering()
@@ -159,8 +160,9 @@ class LogOwner:
         """
         status = self.core.status()
         self.synced.look(min(status.persisted_index, status.commit_index), last_number, synced_number)
-        if not syncs_all:
+        if not (syncs_all and self._synced_all):  # the disk's mode changes only now, behind the last tick's entries
             self._unsynced_until = self.core.state.log.last_index
+        self._synced_all = syncs_all
         is_whole = syncs_all and self.synced.index >= self._unsynced_until
         self.core.synced(None if is_whole else Index(self.synced.index))
 
