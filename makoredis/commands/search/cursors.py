@@ -92,7 +92,7 @@ def open_cursor(definition: Definition, results: Results, options: CursorOptions
 def _read(cursors: dict[int, _Cursor], number: int, count: int, asker: Asker) -> Reply:
     """Raises: ClientError, and then the cursor is gone."""
     cursor = cursors.pop(number)
-    cursor.count = count or cursor.count
+    cursor.count, cursor.results.bytes_max = count or cursor.count, asker.reply_bytes_max
     reply = cursor.results.read(cursor.count, asker.protocol)
     if cursor.results.is_done:
         return [reply, 0]

@@ -48,7 +48,8 @@ class Results:
         self._rows = rows
         self._progress = progress
         self._shown = shown
-        self._bytes_max = self._room = table.bytes_max
+        self.bytes_max = self._room = table.bytes_max
+        """The limit of the next reply."""
         self._hidden = {EVERYTHING, MATCHED_TERMS, *shown.hidden}
         self._places = [(name, place) for name, place in table.places.items() if name not in self._hidden]
         self._everything = table.places.get(EVERYTHING)
@@ -74,7 +75,7 @@ class Results:
 
         Raises: ClientError if there is none because of a fault.
         """
-        self._progress.total, self._room = 0, self._bytes_max
+        self._progress.total, self._room = 0, self.bytes_max
         rows, fault = [], None
         first = next(self._rows, None)
         total = self._progress.total  # RESP2 says so before it reads on
