@@ -23,6 +23,7 @@ LISTENS = re.compile(
 OPENERS = {
     "makoredis/server/net/listeners.py": {"clients", "cluster clients", "Sentinel", "Unix socket", "import"},
     "makoredis/boot/processes/workers.py": {"workers"},
+    "makoredis/boot/join/joining.py": {"Sentinel", "HTTP pages"},
     "makoredis/cluster/net/inbound.py": {"peers"},
     "makoredis/cluster/node.py": {"peers"},
     "makoredis/boot/start/peer_calls.py": {"peers"},
