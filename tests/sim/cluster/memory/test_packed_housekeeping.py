@@ -21,6 +21,7 @@ def packed_world(seed):
     world = World(seed, log_bytes_per_checkpoint=4096)
     for process in world.up():
         assert world.ask(process.id, "CONFIG SET unpacked-keys 0") == "OK"
+        process.parameters["unpacked-keys"] = "0"  # a restart keeps `maxmemory`, which is shared, but not this
     world.ask(1, *[f"SET {key} {value_of(key)}" for key in KEYS])
     world.run(300)
     return world
@@ -94,5 +95,5 @@ def test_eviction_from_pages_keeps_the_hot_keys_and_every_other_value(monkeypatc
     world.until(lambda: database.size < COUNT)
     strike(world, fault)
     left = contents(world)
-    assert left == {key: (value_of(key), 0) for key in left} and len(left) > COUNT // 4
+    assert left == {key: (value_of(key), 0) for key in left} and len(left) > COUNT // 2
     assert fault or (len(left) < COUNT and left.keys() >= set(KEYS[:30]))
