@@ -61,6 +61,13 @@ _pack_numbered: Final = _NUMBERED_KEY.pack
 _crc32: Final = crc32
 long_crc32: Final[Any] = anycrc.Model("CRC32").calc
 """This CRC-32 equals zlib's. It is four times as fast for 10 KB, but a call costs 2,500 more instructions."""
+_LONG_BYTES: Final = 4096
+
+
+def checksum_of(data: bytes, start: int) -> int:
+    """Continues a CRC-32 over some more bytes."""
+    checksum: int = long_crc32(data, start) if len(data) >= _LONG_BYTES else _crc32(data, start)
+    return checksum
 
 
 def hard_state_key(shard: ShardId) -> bytes:
@@ -117,8 +124,7 @@ def prefix_end(prefix: bytes) -> bytes:
 
 def seal(key: bytes, body: bytes) -> bytes:
     """A row's value: checksum and body."""
-    checksum: int = _crc32(body, _crc32(key))
-    return checksum.to_bytes(4, "big") + body
+    return checksum_of(body, _crc32(key)).to_bytes(4, "big") + body
 
 
 def is_sealed(key: bytes, value: bytes) -> bool:

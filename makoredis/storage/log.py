@@ -26,13 +26,13 @@ from makoredis.consensus.types import Entry, EntryKind, HardState
 from makoredis.storage.engine import Op, Ops, Reader, unpinned_scan
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import (
+    checksum_of,
     describe_key,
     hard_state_key,
     key_shard,
     log_base_key,
     log_key,
     log_key_index,
-    long_crc32,
     seal,
     shard_range,
     table_range,
@@ -56,7 +56,7 @@ def encode_record(shard: ShardId, entry: Entry, previous_term: int) -> Op:
     """The row of one entry."""
     key, payload = log_key(shard, entry.index), entry.payload
     header: bytes = _pack_fields(entry.term, previous_term, entry.kind)
-    checksum: int = _crc32(payload, _crc32(key + header))
+    checksum = checksum_of(payload, _crc32(key + header))
     return key, b"".join([checksum.to_bytes(4, "big"), header, payload])
 
 
@@ -69,11 +69,12 @@ def decode_record(key: bytes, value: bytes, place: str) -> tuple[Term, Term, Ent
     if len(value) < _HEADER.size:
         raise Damaged(f"{place}, {describe_key(key)}", f"only {len(value)} bytes long")
     checksum, term, previous_term, kind = _HEADER.unpack_from(value)
-    if long_crc32(value[_CHECKSUM_BYTES:], crc32(key)) != checksum:
+    payload = value[_HEADER.size :]
+    if checksum_of(payload, _crc32(key + value[_CHECKSUM_BYTES : _HEADER.size])) != checksum:
         raise Damaged(f"{place}, {describe_key(key)}", "checksum mismatch")
     if kind not in _KINDS:
         raise Damaged(f"{place}, {describe_key(key)}", f"unknown kind {kind}")
-    return Term(term), Term(previous_term), _KINDS[kind], value[_HEADER.size :]
+    return Term(term), Term(previous_term), _KINDS[kind], payload
 
 
 class TermRuns:
