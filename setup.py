@@ -37,7 +37,7 @@ HOT = {
     "database slot_array deadline_heap deadline_schedule eviction hyperloglog uses resting/*",
     "makoredis/data/effects": "base bodies/hashes bodies/keys bodies/lists bodies/sets bodies/sorted_sets "
     "bodies/streams bodies/strings",
-    "makoredis/data/rdb": "listpack module_values encode decode payload decode_stream encode_stream old_packs",
+    "makoredis/data/rdb": "file listpack module_values encode decode payload decode_stream encode_stream old_packs",
     "makoredis/data/rdb_io": "lzf reader writer module crc64",
     "makoredis/data/values": "list hash set sorted_set ranking scan_dict stream stream_group bloom_bits "
     "cuckoo_buckets centroids stream_node frozen page packed list_blocks packed_index "
@@ -71,8 +71,9 @@ HOT = {
     "watching wire looks locality",
     "makoredis/server/request": "* delays/* -metadata",
     "makoredis/server/crossshard": "* -escalation",
+    "makoredis/copying/loader": "bulk",
 }
-"""What each request or entry goes through; and each byte of a value for RESTORE and DUMP. A folder is one *group*.
+"""What each request or entry goes through; and each byte of a value and each key of a copy. A folder is one *group*.
 
 `*` is a wildcard, which skips `__init__` and `*messages` (msgspec cannot decode compiled records). `-name` excludes.
 """

@@ -2,12 +2,12 @@
 
 from collections.abc import Iterable, Iterator
 from itertools import compress
+from typing import Final
 
 from makoredis.base.ids import SLOT_COUNT
-from makoredis.base.record import record
 from makoredis.data import blocks
 from makoredis.data.encoding import decode_apart
-from makoredis.data.keyspace import Keyspace
+from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.rdb.file import Entry
 from makoredis.data.sizes import memory_bytes
 from makoredis.data.slot_table import POSITION_MAX
@@ -15,21 +15,23 @@ from makoredis.data.slots import slot_of
 from makoredis.data.values import Value
 from makoredis.server.transfer.standby_position import POSITION_KEY
 
-KEY_BYTES_MAX = 64 << 10
+KEY_BYTES_MAX: Final = 64 << 10
 """A key with up to this much memory is sent in its packed form, which spares both sides the conversion to RDB."""
 OPEN_BULKS_MAX = 64
 """Entries wait for a full bulk in at most this many pairs of a database and a shard."""
 _ONE_SHARD = [0] * SLOT_COUNT
 
 
-@record
 class Bulk:
     """Holds some keys of one database, by columns. A deadline of 0 means none."""
 
-    db: int
-    keys: list[bytes]
-    values: list[Value]
-    deadlines: list[int]
+    def __init__(self, db: int, keys: list[bytes], values: list[Value], deadlines: list[int]) -> None:
+        self.db = db
+        self.keys = keys
+        self.values = values
+        self.deadlines = deadlines
+        self.gathered_bytes = 0
+        """The memory of the keys that `gathered` has added."""
 
     def where(self, flags: list[bool]) -> "Bulk":
         """Returns the keys whose flag is set."""
@@ -84,30 +86,37 @@ def items_of(space: Keyspace) -> Iterator[Item]:
         while first <= POSITION_MAX:
             found = blocks.cut(database, first, POSITION_MAX)
             yield from Bulk(number, found.keys, found.values, blocks.deadlines_of(database, found.keys)).items()
-            values = ((key, database.get(key)) for key in found.others if key != POSITION_KEY)
-            others = (Entry(number, key, each, database.deadline(key), 0) for key, each in values if each is not None)
-            yield from gathered(others, _ONE_SHARD)
+            yield from gathered(_entries_in(database, number, found.others), _ONE_SHARD)
             first = found.last + 1
+
+
+def _entries_in(database: Database, number: int, keys: list[bytes]) -> Iterator[Entry]:
+    for key in keys:
+        value = None if key == POSITION_KEY else database.get(key)
+        if value is not None:
+            yield Entry(number, key, value, database.deadline(key), 0)
 
 
 def gathered(entries: Iterable[Entry], shard_of_slot: list[int]) -> Iterator[Item]:
     """Yields the same keys, the small ones in bulks of one shard each."""
-    bulks: dict[tuple[int, int], Bulk] = {}
-    sizes: dict[tuple[int, int], int] = {}
+    bulks: dict[int, Bulk] = {}
+    keys_max, bytes_max = blocks.BLOCK_KEYS, blocks.BLOCK_BYTES
     for entry in entries:
-        size = len(entry.key) + memory_bytes(entry.value)
-        if size > KEY_BYTES_MAX or not blocks.is_loadable(entry.value):
+        db, key, value = entry.db, entry.key, entry.value
+        size = len(key) + memory_bytes(value)
+        if size > KEY_BYTES_MAX or not blocks.is_loadable(value):
             yield entry
             continue
-        name = entry.db, shard_of_slot[slot_of(entry.key)]
-        if (bulk := bulks.get(name)) is None:
+        name = db * SLOT_COUNT + shard_of_slot[slot_of(key)]
+        bulk = bulks.get(name)
+        if bulk is None:
             if len(bulks) >= OPEN_BULKS_MAX:
                 yield bulks.pop(next(iter(bulks)))
-            bulk, sizes[name] = bulks.setdefault(name, Bulk(entry.db, [], [], [])), 0
-        bulk.keys.append(entry.key)
-        bulk.values.append(entry.value)
+            bulk = bulks[name] = Bulk(db, [], [], [])
+        bulk.keys.append(key)
+        bulk.values.append(value)
         bulk.deadlines.append(entry.deadline_ms)
-        sizes[name] += size
-        if len(bulk.keys) >= blocks.BLOCK_KEYS or sizes[name] >= blocks.BLOCK_BYTES:
+        bulk.gathered_bytes += size
+        if len(bulk.keys) >= keys_max or bulk.gathered_bytes >= bytes_max:
             yield bulks.pop(name)
     yield from bulks.values()

@@ -9,11 +9,13 @@ from collections.abc import Callable, Iterable, Iterator
 from io import SEEK_CUR
 from typing import Any, Protocol
 
-from makoredis.base.record import record
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb import types
 from makoredis.data.rdb.decode import Templates, read_strings, read_value, skip_key_notes
 from makoredis.data.rdb.encode import type_of, write_value
+from makoredis.data.rdb.items import Entry as Entry
+from makoredis.data.rdb.items import Library as Library
+from makoredis.data.rdb.items import Section as Section
 from makoredis.data.rdb.payload import FOOTER_BYTES
 from makoredis.data.rdb_io.crc64 import crc64
 from makoredis.data.rdb_io.errors import BadFormat, EmptyCollection
@@ -37,36 +39,6 @@ _REFUSED_OF_VALKEY = {
     types.VALKEY_OPCODE_SLOT_IMPORT: "an unfinished slot migration (finish or cancel it in Valkey, and save again)",
     types.VALKEY_OPCODE_COMMAND: "a command between the keys, as a replica receives them (save again in Valkey)",
 }
-
-
-@record
-class Entry:
-    """A key of a file."""
-
-    db: int
-    key: bytes
-    value: Value
-    deadline_ms: int
-    """0 = none. It may have passed."""
-    position: int
-    """How many bytes of the file have been read."""
-
-
-@record
-class Library:
-    """A function library of a file: its source, whose first line has its name."""
-
-    source: bytes
-    position: int
-
-
-@record
-class Section:
-    """What a module keeps beside the keys."""
-
-    content: Any
-    """As `read_section` has returned it."""
-    position: int
 
 
 class FileFacts:

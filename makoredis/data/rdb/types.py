@@ -1,5 +1,7 @@
 """The numbers by which RDB says what follows. They are a file format of Redis (`rdb.h`)."""
 
+from typing import Final
+
 VERSION_WRITTEN = 10
 """Redis 7.0 and later read this."""
 VERSION_WITH_FIELD_DEADLINES = 12
@@ -10,7 +12,7 @@ VERSION_WITH_TEMPLATES = 15
 """Redis 8.10: hashes may share their fields' names, and a payload may lack its checksum."""
 VERSION_MAX = 17
 """The highest version that is read: Redis 8.12."""
-VERSION_VALKEY = 80
+VERSION_VALKEY: Final = 80
 VERSION_VALKEY_MAX = 81
 """Valkey 9.0 and 9.2. They share the types up to `STREAM_3` with Redis and number later ones independently."""
 
@@ -66,25 +68,25 @@ NAMES_IN_LISTPACK = 0
 NAMES_ONE_BY_ONE = 1
 """How a payload has the names of a template."""
 
-OPCODE_NO_EVICTION = 241
+OPCODE_NO_EVICTION: Final = 241
 """BLESS has protected the next key."""
-OPCODE_HASH_TEMPLATE = 242
-VALKEY_OPCODE_COMMAND = 242
-OPCODE_KEY_NOTES = 243
+OPCODE_HASH_TEMPLATE: Final = 242
+VALKEY_OPCODE_COMMAND: Final = 242
+OPCODE_KEY_NOTES: Final = 243
 """What modules have to say of the next key."""
-VALKEY_OPCODE_SLOT_IMPORT = 243
-OPCODE_SLOT_INFO = 244
-OPCODE_FUNCTION = 245
-OPCODE_FUNCTION_OLD = 246
-OPCODE_MODULE_AUX = 247
-OPCODE_IDLE = 248
-OPCODE_FREQUENCY = 249
-OPCODE_AUX = 250
-OPCODE_RESIZE = 251
-OPCODE_DEADLINE_MS = 252
-OPCODE_DEADLINE_S = 253
-OPCODE_SELECT = 254
-OPCODE_END = 255
+VALKEY_OPCODE_SLOT_IMPORT: Final = 243
+OPCODE_SLOT_INFO: Final = 244
+OPCODE_FUNCTION: Final = 245
+OPCODE_FUNCTION_OLD: Final = 246
+OPCODE_MODULE_AUX: Final = 247
+OPCODE_IDLE: Final = 248
+OPCODE_FREQUENCY: Final = 249
+OPCODE_AUX: Final = 250
+OPCODE_RESIZE: Final = 251
+OPCODE_DEADLINE_MS: Final = 252
+OPCODE_DEADLINE_S: Final = 253
+OPCODE_SELECT: Final = 254
+OPCODE_END: Final = 255
 
 STREAM_DELETED = 1
 """Flag of an entry in a stream's listpack: it is gone."""
