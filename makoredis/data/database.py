@@ -13,7 +13,7 @@ Invariants:
 * `counts` is the memory of all keys and values. A value is changed in place only after `edit` or `will_change`.
 * `get`, `edit` and `put` wake a key. `head`, `remove` and `set_deadline` do not even expand its value.
   `peek`, `read`, `stored` and `scan` return a copy of a resting value, which cannot be changed.
-* Keys come to rest only in `rest` and the loads, so a command may hold the values that it has got.
+* An awake key comes to rest only in `rest`, so a command may hold the values that it has got.
 
 A slot is a plain dict until it holds `SLOT_KEYS_MAX` keys, which takes 16 million keys or one well-used `{tag}`. Then
 it becomes a `ScanDict`, so that SCAN can return its keys a few at a time.
@@ -109,8 +109,7 @@ class Database:
         """None until the first deadline."""
 
     def exchange(self, other: "Database") -> None:
-        """Exchanges all content with another database; the ids stay, and what is noted of uses. Costs the same for any
-        size."""
+        """Exchanges all content with another database, in constant time. The ids stay, and what is noted of uses."""
         self.size, other.size = other.size, self.size
         for name in _DATABASE_SLOTS:
             if name not in ("id", "notes_uses", "_size", "disposal", "_census", "_is_counted"):
@@ -290,7 +289,7 @@ class Database:
 
     def deadlines(self) -> Iterator[tuple[bytes, int]]:
         """Returns each key that has a deadline, with that deadline. No key may wake or change meanwhile."""
-        return chain(self._expires.items(), () if self._resting is None else self._resting.table.deadlines(NEVER))
+        return chain(self._expires.items(), () if self._resting is None else self._resting.table.deadlines())
 
     def is_expired(self, key: bytes, now_ms: int) -> bool:
         """Whether a key's deadline has passed."""
@@ -331,6 +330,20 @@ class Database:
         self.tally.add(key, value)
         self._note_rewritten(key, new_ms)
         return Rested(record, resting.compressor)
+
+    def create_resting(self, key: bytes, value: Value, deadline_ms: int) -> bool:
+        """Puts a missing key, whose value nobody holds, into its page. Returns False if `put` has to be used."""
+        resting, census = self._resting, self._census
+        if resting is None or not resting.takes_new or len(self._record(key)) > 0:
+            return False
+        number, now_ms = slot_of(key), 0 if census is None else census.now_ms
+        use = self.uses.of_awake(key) or (now_ms and self.uses.at(now_ms))
+        if not self._slots.add_resting(number, key, value, deadline_ms, field_of(use)):
+            return False
+        self._count_new(number, key)
+        self.tally.add(key, value)
+        self._note_rewritten(key, deadline_ms)
+        return True
 
     def _use_of_written(self, key: bytes, record: bytes) -> int:
         census = self._census
@@ -505,14 +518,6 @@ class Database:
                 return of_fields
         return due
 
-    def due_keys(self, now_ms: int) -> list[bytes]:
-        """The keys past their deadline, or that of a field, which stay scheduled."""
-        due = self._schedule.due(now_ms) if self._schedule is not None and self._expires else []
-        if self._resting is not None:
-            due += [key for key, _ in self._resting.table.deadlines(now_ms)]
-        of_fields = self.hash_deadlines
-        return due + of_fields.due(now_ms, len(of_fields.by_name)) if of_fields.by_name else due
-
     def put_back_due(self, key: bytes) -> None:
         """Schedules a key again that `take_due` handed out and that was not deleted after all."""
         deadline = self._expires.get(key)
@@ -570,6 +575,8 @@ class Database:
     def note_use(self, key: bytes, now_ms: int, idle_ms: int, count: int | None) -> None:
         """Notes that a key was last used so long ago, and how often, as whoever restores it says."""
         if self.notes_uses:
+            if idle_ms > 0 or count is not None:
+                self._wake(key, False)  # or the use in its record would count
             self.uses.put(key, now_ms, idle_ms, count)
 
     def use_count(self, key: bytes, now_ms: int) -> int:

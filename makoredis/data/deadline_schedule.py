@@ -106,19 +106,6 @@ class DeadlineSchedule:
                 due.append(key)
         return due
 
-    def due(self, now_ms: int) -> list[bytes]:
-        """Returns the keys past their deadline, which stay scheduled."""
-        due: list[bytes] = []
-        for heap in (self._heap, self._old):
-            places = [0]
-            while places:
-                place = places.pop()
-                if place < len(heap) and heap.deadline_at(place) <= now_ms:
-                    if self._is_live(heap, place):
-                        due.append(heap.key_at(place))
-                    places += (2 * place + 1, 2 * place + 2)
-        return due
-
     def earliest(self) -> tuple[int, bytes] | None:
         """Returns the earliest deadline and its key, even if that was handed out."""
         while len(heap := self._earliest_heap()) > 0 and not self._is_live(heap, 0):

@@ -226,6 +226,7 @@ class Keyspace:
             database.rest(database.size, 0, True, config)
             database.rest(database.size, 0, False, config)
             resting, steps = database.begin_packing(), 0
+            resting.takes_new = not config.cold_values
             while steps < _TENDING_STEPS and resting.tend():
                 steps += 1
             has_more |= steps > 0

@@ -304,6 +304,18 @@ class SlotArray:
             self._close(number)
         return is_empty
 
+    def add_resting(self, number: int, key: bytes, value: Value, deadline_ms: int, use: int) -> bool:
+        """Packs a key that does not rest, for the database to count. Returns False if it is awake, or cannot rest."""
+        resting, slot = self.resting, self[number]
+        if resting is None or value_in(slot, key) is not None:
+            return False
+        if slot is NO_KEYS:
+            self.open(number)
+        is_added = resting.add(number, key, value, deadline_ms, use)
+        if not is_added:
+            self.close_if_empty(number)
+        return is_added
+
     def load(
         self, number: int, keys: list[bytes], values: list[Value], deadlines: list[int], config: DataConfig
     ) -> list[bool]:

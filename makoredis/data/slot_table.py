@@ -22,8 +22,8 @@ from makoredis.data.slot_goals import Goal, StoredTable, decode_table
 from makoredis.data.slots import slot_of, tag_start
 
 HASH_BITS: Final = 32
-HASH_MAX = (1 << HASH_BITS) - 1
-POSITION_MAX = (SLOT_COUNT << HASH_BITS) - 1
+HASH_MAX: Final = (1 << HASH_BITS) - 1
+POSITION_MAX: Final = (SLOT_COUNT << HASH_BITS) - 1
 
 SLOT_TABLE_DB: Final = 0xFFFF
 """The table is changed by effects on a key of its own, in a database that no client can name."""

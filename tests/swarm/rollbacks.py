@@ -213,6 +213,7 @@ class Run:
         for database in self.space.used():
             if rng.random() < 0.4:
                 rest(database, self.space.config)
+                database.resting.takes_new = rng.random() < 0.5
             for key in sorted(database.all_keys()):
                 action = rng.choices([None, Database.get, self.disk.drop, page_out], [12, 3, 3, 1])[0]
                 if action is not None:

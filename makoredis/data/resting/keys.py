@@ -15,7 +15,7 @@ from zlib import crc32
 from makoredis.data.config import DataConfig
 from makoredis.data.resting import compression, records
 from makoredis.data.resting.compression import Compressor
-from makoredis.data.resting.page import NEVER, bounds_of, fits, name_at, new_record, records_of
+from makoredis.data.resting.page import NEVER, fits, name_at, new_record, records_of
 from makoredis.data.resting.records import IS_COMPRESSED, NO_RECORD, Rested
 from makoredis.data.resting.review import ROUNDS_MAX, Verdict, review
 from makoredis.data.resting.sums import Sums, awake_bytes, resting_bytes, saved_at, slots_bytes, sums_of
@@ -93,6 +93,8 @@ class RestingKeys:
         self._saved_droppable_bytes = 0
         """The savings of resting and woken keys, and the part of the keys whose values `cold-values` may drop."""
         self.woken_bytes = 0
+        self.takes_new = False
+        """Whether a new key goes straight into its page, because it would have to rest before its next use anyway."""
         self.listed_to = 0
         """Below this position, the keys that were there before packing began have been offered."""
         self._made_count = 0
@@ -347,9 +349,9 @@ class RestingKeys:
 
     def kinds(self, number: int) -> list[tuple[bytes, type]]:
         return [
-            (name_at(page, start), records.kind_at(page, start))
+            (name_at(record, 0), records.kind_at(record, 0))
             for page in self.table.pages_of(number)
-            for start in bounds_of(page)[1:]
+            for record in records_of(page)
         ]
 
 

@@ -135,29 +135,31 @@ def find(page: bytes, key: bytes, hashed: i64) -> i64:
     return 0
 
 
-def bounds_of(page: bytes) -> list[int]:
-    """Returns the page's length, and then the offset of each record. So each record ends at the number before it."""
+def names_of(page: bytes) -> list[bytes]:
     start: i64 = len(page)
-    bounds: list[int] = [start]
+    names: list[bytes] = []
     for rank in range(i64(page[0])):
         start -= length_at(page, HEAD_BYTES + ENTRY_BYTES * rank)
-        bounds.append(start)
-    return bounds
-
-
-def names_of(page: bytes) -> list[bytes]:
-    return [name_at(page, start) for start in bounds_of(page)[1:]]
+        names.append(name_at(page, start))
+    return names
 
 
 def records_of(page: bytes) -> list[bytes]:
-    bounds = bounds_of(page)
-    return [page[bounds[at] : bounds[at - 1]] for at in range(1, len(bounds))]
+    end: i64 = len(page)
+    records: list[bytes] = []
+    for rank in range(i64(page[0])):
+        start = end - length_at(page, HEAD_BYTES + ENTRY_BYTES * rank)
+        records.append(page[start:end])
+        end = start
+    return records
 
 
 def deadlines_of(page: bytes, until_ms: i64) -> list[tuple[bytes, int]]:
     """Returns the keys with a deadline up to a time, and their deadlines."""
     found: list[tuple[bytes, int]] = []
-    for start in bounds_of(page)[1:]:
+    start: i64 = len(page)
+    for rank in range(i64(page[0])):
+        start -= length_at(page, HEAD_BYTES + ENTRY_BYTES * rank)
         deadline_ms = deadline_at(page, start)
         if 0 < deadline_ms <= until_ms:
             found.append((name_at(page, start), int(deadline_ms)))

@@ -18,6 +18,7 @@ from zlib import crc32
 from mypy_extensions import i64
 from sortedcontainers import SortedList
 
+from makoredis.base.ids import SLOT_COUNT
 from makoredis.data.resting import page as pages
 from makoredis.data.resting.page import EMPTY, ENTRY_BYTES, HAS_DEADLINE, HEAD_BYTES, NEVER
 from makoredis.data.sampling import random_place
@@ -25,8 +26,8 @@ from makoredis.data.slot_table import HASH_BITS, HASH_MAX, POSITION_MAX
 from makoredis.data.values.scan_dict import by_halving
 
 PAGE_KEYS_MAX = 64
-PAGE_BYTES_MAX = 3072
-PAGE_KEYS_MIN = 4
+PAGE_BYTES_MAX: Final = 3072
+PAGE_KEYS_MIN: Final = 4
 """A page is split at `PAGE_KEYS_MAX`, or at `PAGE_BYTES_MAX` if it has `PAGE_KEYS_MIN`. Each change copies a page.
 Deadlines that are added later may take a page beyond that size."""
 COUNTED_PAGES_MAX = 32
@@ -34,6 +35,7 @@ COUNTED_PAGES_MAX = 32
 COPIED_STARTS_MAX = 256
 """Up to this many pages, a slot has their starts in a byte string, which is smaller and quicker than an array."""
 _POSITION_BITS: Final = POSITION_MAX.bit_length()
+_NOTHING_DUE: Final = NEVER << _POSITION_BITS
 _START_BYTES: Final = 4
 _FIRST_START: Final = bytes(_START_BYTES)
 _crc32: Final[Any] = crc32
@@ -84,6 +86,35 @@ class SlotPages:
 
 
 _NO_PAGES: Final = SlotPages()
+_RUN_BITS: Final = 7
+_RUN_SLOTS: Final = 1 << _RUN_BITS
+_NO_SLOTS: Final = [_NO_PAGES] * _RUN_SLOTS
+"""Every run of slots that has never had a page is this list."""
+
+
+class PagesBySlot:
+    """Maps a slot's number to its pages. A dict would box the number, and miss the processor's cache three times."""
+
+    def __init__(self) -> None:
+        self._runs = [_NO_SLOTS] * (SLOT_COUNT >> _RUN_BITS)
+
+    def get(self, number: i64) -> SlotPages:
+        """Returns `_NO_PAGES` for a slot without pages."""
+        return self._runs[number >> _RUN_BITS][number & _RUN_SLOTS - 1]
+
+    def put(self, number: i64, slot: SlotPages) -> None:
+        run = self._runs[number >> _RUN_BITS]
+        if run is _NO_SLOTS:
+            run = self._runs[number >> _RUN_BITS] = run.copy()
+        run[number & _RUN_SLOTS - 1] = slot
+
+    def numbers(self) -> list[int]:
+        """Returns the numbers of the slots with pages."""
+        found: list[int] = []
+        for at, run in enumerate(self._runs):
+            if run is not _NO_SLOTS:
+                found += [at * _RUN_SLOTS + place for place, slot in enumerate(run) if slot is not _NO_PAGES]
+        return found
 
 
 class PageTable:
@@ -92,10 +123,12 @@ class PageTable:
     def __init__(self) -> None:
         self.count = 0
         self.deadline_count = 0
-        self._slots: dict[int, SlotPages] = {}
+        self._slots = PagesBySlot()
         self._due: Any = SortedList()
         """For each page with a deadline, the earliest one in the bits above the page's first position."""
+        self._first_due = _NOTHING_DUE
         self._earliest_ms = NEVER
+        """The first number of `_due`, which is slow to index, and its deadline."""
         self.last_key: bytes | None = None
         self.last_record = b""
         self.last_number = 0
@@ -113,7 +146,7 @@ class PageTable:
             return self.last_record
         self.last_key, self.last_number, self.last_record = key, number, b""
         slot = self._slots.get(number)
-        if slot is None:
+        if slot is _NO_PAGES:
             return b""
         hashed: i64 = _crc32(key)
         at = slot.place_of(hashed)
@@ -151,9 +184,9 @@ class PageTable:
 
     def remove_due(self, now_ms: int, due: list[bytes]) -> int:
         """Moves the records of `earliest_keys` to a list, with one change of their page. Returns their slot."""
-        position: int = self._due[0] & POSITION_MAX
+        position = self._first_due & POSITION_MAX
         number = position >> HASH_BITS
-        slot = self._slots[number]
+        slot = self._slots.get(number)
         at = slot.place_of(position & HASH_MAX)
         count: int = slot.pages[at][0]
         self._put(number, slot, at, pages.without_due(slot.pages[at], now_ms, due))
@@ -165,7 +198,7 @@ class PageTable:
         """Frees or joins a page that has lost records, if it is empty or sparse."""
         self._slot = _NO_PAGES
         if slot.count == 0:
-            del self._slots[number]
+            self._slots.put(number, _NO_PAGES)
         elif at > 0 and _are_sparse(slot.pages[at], slot.pages[at - 1]):
             self._join(number, slot, at - 1)
         elif at + 1 < len(slot.pages) and _are_sparse(slot.pages[at], slot.pages[at + 1]):
@@ -174,8 +207,8 @@ class PageTable:
     def add(self, number: int, key: bytes, record: bytes) -> bool:
         """Adds the record of a new key. Returns False if its page is full of names with one CRC-32."""
         slot = self._slots.get(number)
-        if slot is None:
-            slot = self._slots[number] = SlotPages()
+        if slot is _NO_PAGES:
+            self._slots.put(number, slot := SlotPages())
         hashed: i64 = _crc32(key)
         at = slot.place_of(hashed)
         page = slot.pages[at]
@@ -190,7 +223,7 @@ class PageTable:
     def first_free(self, number: int) -> int:
         """Returns a CRC-32 above those of all resting keys of a slot."""
         slot = self._slots.get(number)
-        return 0 if slot is None else 1 + max([_crc32(key) for key in pages.names_of(slot.pages[-1])])
+        return 0 if slot is _NO_PAGES else 1 + max([_crc32(key) for key in pages.names_of(slot.pages[-1])])
 
     def extend(self, number: int, hashes: list[int], records: list[bytes]) -> None:
         """Adds full pages of new records. Their CRC-32s must rise strictly, and begin at `first_free` or above."""
@@ -207,8 +240,8 @@ class PageTable:
     def append(self, number: int, low: int, page: bytes) -> None:
         """Adds a page whose CRC-32s begin at `low`, which is at least `first_free`. The caller counts its deadlines."""
         slot = self._slots.get(number)
-        if slot is None:
-            slot = self._slots[number] = SlotPages()
+        if slot is _NO_PAGES:
+            self._slots.put(number, slot := SlotPages())
         else:
             slot.insert(len(slot.pages), low)
         self._put(number, slot, len(slot.pages) - 1, page)
@@ -232,10 +265,9 @@ class PageTable:
                 self._due.remove(old << _POSITION_BITS | position)
             if new != NEVER:
                 self._due.add(new << _POSITION_BITS | position)
-            if new < self._earliest_ms:
-                self._earliest_ms = new
-            elif old == self._earliest_ms:
-                self._earliest_ms = self._due[0] >> _POSITION_BITS if len(self._due) > 0 else NEVER
+            if min(old, new) <= self._earliest_ms:
+                self._first_due = self._due[0] if len(self._due) > 0 else _NOTHING_DUE
+                self._earliest_ms = self._first_due >> _POSITION_BITS
 
     def _split(self, number: int, slot: SlotPages, at: int) -> bool:
         low, high, middle = pages.split(slot.pages[at])
@@ -255,42 +287,42 @@ class PageTable:
     # -- by slot
 
     def used_numbers(self) -> list[int]:
-        return list(self._slots)
+        return self._slots.numbers()
 
     def all_pages(self) -> list[bytes]:
         """Returns all pages as they are now."""
         found: list[bytes] = []
-        for slot in self._slots.values():
-            found.extend(slot.pages)
+        for number in self._slots.numbers():
+            found.extend(self._slots.get(number).pages)
         return found
 
     def replace_page(self, number: int, hashed: int, page: bytes) -> None:
         """Replaces the page of a CRC-32 by one with the same keys and deadlines."""
-        slot = self._slots[number]
+        slot = self._slots.get(number)
         slot.pages[slot.place_of(hashed)] = page
         self.last_key = None
 
     def size_of(self, number: int) -> int:
-        return self._slots.get(number, _NO_PAGES).count
+        return self._slots.get(number).count
 
     def pages_of(self, number: int) -> list[bytes]:
-        """Returns a slot's pages as they are now."""
-        return self._slots.get(number, _NO_PAGES).pages.copy()
+        """Returns a slot's pages as they are now; `EMPTY` if it has none."""
+        return self._slots.get(number).pages.copy()
 
     def page_at(self, number: int, hashed: int) -> tuple[bytes, int, int]:
         """Returns the page of a CRC-32, with its lowest and its highest one."""
-        slot = self._slots.get(number, _NO_PAGES)
+        slot = self._slots.get(number)
         at = int(slot.place_of(hashed))
         return slot.pages[at], slot.start(at), slot.start(at + 1) - 1
 
     def random_page(self, number: int, rng: Random) -> tuple[bytes, int]:
         """Returns one of a slot's pages, which is `EMPTY` if it has none, and the number of its pages."""
-        all_pages = self._slots.get(number, _NO_PAGES).pages
+        all_pages = self._slots.get(number).pages
         return all_pages[random_place(rng, len(all_pages))], len(all_pages)
 
     def random_key(self, number: int, rank: int, rng: Random) -> bytes:
         """Returns one of a slot's keys, given a random number below their count."""
-        all_pages, at = self._slots[number].pages, 0
+        all_pages, at = self._slots.get(number).pages, 0
         if len(all_pages) <= COUNTED_PAGES_MAX:
             while rank >= all_pages[at][0]:
                 rank -= all_pages[at][0]
@@ -305,7 +337,7 @@ class PageTable:
     # -- by deadline
 
     def _due_page(self, due: int) -> bytes:
-        slot = self._slots[(due & POSITION_MAX) >> HASH_BITS]
+        slot = self._slots.get((due & POSITION_MAX) >> HASH_BITS)
         return slot.pages[slot.place_of(due & HASH_MAX)]
 
     def next_deadline(self) -> int:
@@ -314,15 +346,12 @@ class PageTable:
 
     def earliest_keys(self, until_ms: int) -> list[bytes]:
         """Returns the keys with a deadline up to a time in the page with the earliest one. There must be one."""
-        return [key for key, _ in pages.deadlines_of(self._due_page(self._due[0]), until_ms)]
+        return [key for key, _ in pages.deadlines_of(self._due_page(self._first_due), until_ms)]
 
-    def deadlines(self, until_ms: int) -> Iterator[tuple[bytes, int]]:
-        """Returns the keys with a deadline up to a time, and their deadlines. No page may change meanwhile."""
-        until_ms = min(until_ms, NEVER)
+    def deadlines(self) -> Iterator[tuple[bytes, int]]:
+        """Returns the keys with a deadline, and their deadlines. No page may change meanwhile."""
         for due in self._due:
-            if due >> _POSITION_BITS > until_ms:
-                return
-            yield from pages.deadlines_of(self._due_page(due), until_ms)
+            yield from pages.deadlines_of(self._due_page(due), NEVER)
 
     def volatile_page_count(self) -> int:
         return len(self._due)

@@ -4,6 +4,8 @@ Nothing is packed until a node has more than `unpacked-keys` keys, or exceeds `m
 keys that have been awake longest, down to that number. Keys that have never rested get a quarter of it, and none on an
 idle node. With `unpacked-keys 0` each turn begins with all keys at rest.
 
+During a bulk load and in a full cache, a new key would rest again before its next use. So it goes straight into a page.
+
 The count for `maxmemory` has a fixed *reserve* for awake keys, and falls only by what packing saves beyond it. The keys
 that reads wake have to fit into the reserve. Keys that have never rested are packed before any key is evicted or any
 write is refused. So it hardly matters to the count which keys are awake.
@@ -25,6 +27,9 @@ FRESH_SHARE = 4
 """The more keys a bulk load keeps awake, the more of Python's arenas stay behind nearly empty."""
 IDLE_MS = 500
 """A node is idle when it has had no write for this long."""
+FRESH_MS = 5000
+GROWTH_MS = 250
+"""New keys skip their time awake if it would be shorter than `FRESH_MS`, by the growth within `GROWTH_MS`."""
 SHRINK_KEYS = 10_000
 """When an idle node has packed this many keys, it shrinks the tables that they have left."""
 DEBT_KEYS = 20_000
@@ -49,6 +54,10 @@ class Packer:
         self._job: Job | None = None
         self._has_packed_fresh = False
         self._debt = 0.0
+        self._counted = (0, 0)
+        """When the growth was last measured, and the number of keys then."""
+        self._was_full = False
+        """Whether keys had to be packed for `maxmemory` since then."""
         self._dictionaries: set[int] = set()
         """The checksums of the dictionaries at the last tick; empty before the first."""
 
@@ -73,10 +82,20 @@ class Packer:
             self._begin()
         self._changed_ms = self._changed_ms if looked == self._looked else self._clock.steady_ms
         self._looked = looked
+        if self._clock.steady_ms >= self._counted[0] + GROWTH_MS:
+            self._measure_growth(sum([space.key_count() for space in spaces]))
         self._save_dictionaries()
         self._request_audits()
         if self._job is None and self._step():
             self._job = self._node.jobs.start("packing", self._steps(), lambda: self._debt)
+
+    def _measure_growth(self, key_count: int) -> None:
+        """Decides whether new keys go straight into pages. With cold values, `may_rest` has to see each one."""
+        now_ms, (then_ms, count_before), config = self._clock.steady_ms, self._counted, self._config
+        is_growing = (key_count - count_before) * FRESH_MS >= config.unpacked_keys // FRESH_SHARE * (now_ms - then_ms)
+        for _, resting in self._packing():
+            resting.takes_new = (is_growing or self._was_full) and not config.cold_values
+        self._counted, self._was_full = (now_ms, key_count), False
 
     def _save_dictionaries(self) -> None:
         """Requests a checkpoint for a new dictionary under `maxmemory`: with another, keys might not fit at a start."""
@@ -159,6 +178,7 @@ class Packer:
         if self._config.maxmemory_bytes <= self._reserve_bytes():
             return False  # the data that fits saves less than the reserve
         self._begin()
+        self._was_full = True
         wanted, until, packing = self.deducted_bytes() + excess_bytes, monotonic() + seconds, self._packing()
         for database, resting in packing:
             while resting.fresh_count > 0 or database.offer_more(STEP_KEYS) or resting.awaits_compression():

@@ -88,7 +88,8 @@ def check_pages(database):
     if database.resting is None:
         return
     pages, due = database.resting.table, []
-    for number, slot in pages._slots.items():
+    for number in pages.used_numbers():
+        slot = pages._slots.get(number)
         assert slot.count == sum(each[0] for each in slot.pages)
         for at, each in enumerate(slot.pages):
             names, deadlines = page.names_of(each), [ms for _, ms in page.deadlines_of(each, page.NEVER)]
@@ -97,6 +98,7 @@ def check_pages(database):
             assert page.earliest_of(each) == min(deadlines, default=page.NEVER)
             due += [min(deadlines) << 46 | number << 32 | slot.start(at)] if deadlines else []
     assert sorted(due) == list(pages._due)
+    assert pages._first_due == min(due, default=page.NEVER << 46)
     assert pages.next_deadline() == min(due, default=page.NEVER << 46) >> 46
 
 
@@ -150,10 +152,12 @@ def test_strings_behave_like_a_dict_while_they_rest_wake_split_and_expire(small_
                 database.deadline(key) == deadline_ms and look(key) == value and database.deadline(key) == deadline_ms
             )
         rest(database, rng.choice([0, 0, 0, 1, 2] if seed < 2 else [0] * 60 + [100]))
+        if database.resting is not None:
+            database.resting.takes_new = step % 500 < 250
         if step % 20 == 0:
             now_ms += 10
             expired = {key for key, (_, ms) in model.items() if 0 < ms <= now_ms}
-            assert set(database.due_keys(now_ms)) == expired and (not expired or space.next_due() <= now_ms)
+            assert not expired or space.next_due() <= now_ms
             while step % 40 == 0 and (due := database.due_in_page(now_ms)):
                 records = database.remove_due_in_page(now_ms)
                 assert [each.value() for each in records] == [model.pop(each)[0] for each in due]

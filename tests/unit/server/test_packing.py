@@ -111,3 +111,22 @@ def test_writes_cannot_outrun_the_packing_behind_a_lowered_limit(monkeypatch):
         for number in range(300):
             SetString(0, b"{a}%d:%d" % (turn, number), b"value").apply(space)
     assert counts == sorted(counts, reverse=True)
+
+
+def test_new_keys_go_straight_into_pages_only_while_they_would_soon_rest():
+    space, packer, clock = node_with(KEYS)
+    space.config.unpacked_keys, resting = 400, space.by_id[0].begin_packing()
+
+    def takes_new_after(count):
+        for _ in range(count):
+            SetString(0, b"new:%d" % space.key_count(), b"value").apply(space)
+        clock.steady_ms += 1000
+        pack(packer)
+        return resting.takes_new
+
+    assert [takes_new_after(count) for count in (0, 19, 20, 0)] == [True, False, True, False]
+    space.config.maxmemory_bytes = 1 << 20
+    packer.relieve(1, 1.0, 0)
+    assert [takes_new_after(0), takes_new_after(0)] == [True, False]
+    space.config.cold_values = True
+    assert not takes_new_after(100)

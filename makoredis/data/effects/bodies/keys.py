@@ -49,22 +49,26 @@ class _RestoreDeadline:
 
 @applies(PutValue)
 def put_value(effect: PutValue, space: Keyspace) -> Undo:
-    database = space.by_id[effect.db]
-    deadline = database.deadline(effect.key)
-    if len(effect.encoded) > 0 and effect.encoded[0] == NO_VALUE:
-        old = database.put_cold(effect.key, Marked("it was damaged where it came from", NO_VALUE, effect.encoded[1:]))
+    database, key, encoded, use = space.by_id[effect.db], effect.key, effect.encoded, effect.use
+    deadline = database.deadline(key)
+    if len(encoded) > 0 and encoded[0] == NO_VALUE:
+        old = database.put_cold(key, Marked("it was damaged where it came from", NO_VALUE, encoded[1:]))
     else:
         known, space.decoded = space.decoded, None
-        value = known[1] if known is not None and known[0] is effect.encoded else decode_value(effect.encoded)
-        old = database.put(effect.key, value)
-    database.set_deadline(effect.key, min(effect.deadline_ms, _DEADLINE_MS_MAX))
-    use = effect.use
+        if known is not None and known[0] is encoded:
+            value = known[1]  # the command may still hold it
+        else:
+            value = decode_value(encoded)
+            if use is None and database.create_resting(key, value, effect.deadline_ms):
+                return Forget(effect.db, key)
+        old = database.put(key, value)
+    database.set_deadline(key, min(effect.deadline_ms, _DEADLINE_MS_MAX))
     if use is not None:
-        database.note_use_now(effect.key, use[0])  # this bounds the table of uses on a follower too
-        database.note_use(effect.key, use[0], 0, use[1])
+        database.note_use_now(key, use[0])  # this bounds the table of uses on a follower too
+        database.note_use(key, use[0], 0, use[1])
     if old is None:
-        return Forget(effect.db, effect.key)
-    return PutBack(effect.db, effect.key, old, deadline)
+        return Forget(effect.db, key)
+    return PutBack(effect.db, key, old, deadline)
 
 
 @applies(MoveValue)

@@ -72,6 +72,23 @@ def test_mass_expiry_deletes_exactly_the_due_keys(monkeypatch, seed, fault):
     assert contents(world) == lasting
 
 
+@pytest.mark.parametrize(("seed", "fault"), [(1, "failover"), (2, "power cut"), (3, "power cut")])
+def test_new_keys_that_go_straight_into_pages_survive_if_they_were_acknowledged(seed, fault):
+    world = packed_world(seed)
+    leader, database, count = world.leader().id, leader_database(world), 60
+    world.until(lambda: database.resting.takes_new)
+    world.ask(leader, *[f"SET new{number} {value_of(number)}" for number in range(count)])
+    world.send(leader, "MSET " + " ".join(f"late{number} {value_of(number)}" for number in range(count)))
+    world.until(lambda: database.size > COUNT + count)
+    assert database.resting.table.count == database.size
+    strike(world, fault)
+    found = contents(world)
+    expected = {key: (value_of(key), 0) for key in KEYS}
+    for prefix in ("new", "late") if "late0" in found else ("new",):
+        expected |= {f"{prefix}{number}": (value_of(number), 0) for number in range(count)}
+    assert found == expected
+
+
 def test_a_locked_key_expires_only_when_it_is_free():
     world = packed_world(1)
     world.ask(1, *[f"PEXPIRE {key} 500" for key in KEYS[1:]])

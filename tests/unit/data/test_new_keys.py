@@ -1,0 +1,85 @@
+"""A new key that goes straight into its page is like one that was awake first."""
+
+from random import Random
+
+import pytest
+
+from makoredis.data import blocks
+from makoredis.data.access import Access
+from makoredis.data.effects import PutValue, SetString
+from makoredis.data.encoding import encode_value
+from makoredis.data.markers import Marked
+from makoredis.data.values import Hash, List, Set, SortedSet
+from tests.recount import check_counts
+from tests.unit.data.test_resting import NOW_MS, check_pages, filled, rest, run, session
+
+
+def taking_new():
+    space, database = filled(20)
+    database.resting.takes_new = True
+    return space, database
+
+
+def contents(space, id=0):
+    database = space.by_id[id]
+    return {key: (run(space, "DUMP", key), database.deadline(key)) for key in database.all_keys()}
+
+
+def load(space, access):
+    values = [b"text", Hash({b"f": b"v"}), Set([b"a"]), SortedSet({b"m": 1.5}), List([b"x", b"y"])]
+    block = blocks.block_of([b""] * 5, values, [0, NOW_MS + 50, 0, NOW_MS + 70, 0])
+    assert run(space, "MAKO.LOAD", "NX", block.encode(), *"abcde", access=access) == []
+    run(space, "SET", "f", session(1), "PX", 30, access=access)
+    run(space, "SET", "g", 1, "KEEPTTL", access=access)
+    run(space, "INCR", "h", access=access)
+
+
+def test_new_keys_rest_at_once_with_the_same_values_and_counts_and_are_rolled_back():
+    (space, database), (twin, usual) = taking_new(), filled(20)
+    before, saved, access = contents(space), database.saved_bytes(True), Access(space, Random(1), 0, NOW_MS)
+    load(space, access)
+    load(twin, Access(twin, Random(1), 0, NOW_MS))
+    assert database.resting.table.count == database.size == 28 and usual.resting.fresh_count == 8
+    assert space.next_due() == NOW_MS + 30 and b"f" not in database.uses.recent
+    check_pages(database)
+    check_counts(space)
+    rest(usual)
+    assert (space.counts(), space.saved_bytes()) == (twin.counts(), twin.saved_bytes())
+    assert database.last_use(b"f", 0) == NOW_MS and contents(space) == contents(twin)
+    access.rollback()
+    assert contents(space) == before and database.saved_bytes(True) == saved
+    check_counts(space)
+
+
+@pytest.mark.parametrize("effect", [SetString(0, b"k", b"new", 0), PutValue(0, b"k", b"snew")])
+@pytest.mark.parametrize("state", ["awake", "resting", "damaged"])
+def test_an_existing_key_is_replaced_and_put_back(effect, state):
+    space, database = taking_new()
+    database.put_cold(b"k", Marked("test")) if state == "damaged" else database.put(b"k", b"old")
+    if state == "resting":
+        rest(database)
+    undo = effect.apply(space)
+    assert database.peek(b"k") == b"new" and database.all_keys().count(b"k") == 1 and database.size == 21
+    undo.apply(space)
+    assert b"k" in database.marked if state == "damaged" else database.peek(b"k") == b"old"
+
+
+@pytest.mark.parametrize(("value", "deadline_ms"), [(b"v" * 3000, 0), (b"v", 1 << 62), (bytearray(b"v"), 0)])
+def test_a_key_that_cannot_rest_is_awake(value, deadline_ms):
+    space, database = taking_new()
+    slots_used = database.slots_used
+    assert not database.create_resting(b"k", value, deadline_ms) and database.slots_used == slots_used
+    PutValue(0, b"k", encode_value(value), deadline_ms).apply(space)
+    assert (database.peek(b"k"), database.deadline(b"k"), database.resting.table.count) == (value, deadline_ms, 20)
+    check_counts(space)
+
+
+def test_a_restored_or_migrated_key_keeps_its_idle_time():
+    space, database = taking_new()
+    run(space, "RESTORE", "restored", 0, run(space, "DUMP", "key:1"), "IDLETIME", 500)
+    PutValue(0, b"migrated", b"sv", 0, (NOW_MS - 500_000, 5)).apply(space)
+    space.note_time(NOW_MS, True)
+    PutValue(0, b"migrated later", b"sv", 0, (NOW_MS - 500_000, 5)).apply(space)
+    rest(database)
+    for key in (b"restored", b"migrated", b"migrated later"):
+        assert database.last_use(key, NOW_MS) == NOW_MS - 500_000
