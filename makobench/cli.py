@@ -16,7 +16,7 @@ from itertools import product
 import msgspec
 import redis
 
-from makobench import costs, dead_weight, features, options, report, results, sustained, sweep
+from makobench import costs, dead_weight, features, many_keys, options, report, results, sustained, sweep
 from makobench.cache import Cache
 from makobench.compare import Comparison
 from makobench.console import BenchError, log
@@ -255,7 +255,11 @@ def _compare(given: Namespace) -> bool:
     if given.memory:
         sizes = {kind: costs.bytes_per_key(kind, given.keys, given.makoredis) for kind in costs.KINDS}
         print(costs.memory_table(sizes), end="\n\n", flush=True)
-    cells = []
+    cells, slower = [], []
+    if given.many:
+        own, *others = many_keys.ManyKeys(given.keys).measure(*filter(None, (given.makoredis, given.beside)))
+        slower = [line for other in others for line in many_keys.regressions(own, other)]
+        print(many_keys.report(own, *others), *slower, sep="\n", end="\n\n", flush=True)
     if given.big and given.row in ("", "collections"):
         cells = sweep.measure(given.makoredis, given.beside, given.sizes, given.rounds, given.rows)
         print(sweep.report(cells), end="\n\n", flush=True)
@@ -266,7 +270,7 @@ def _compare(given: Namespace) -> bool:
         print(comparison.replicas(given.processor), flush=True)
     if given.shards:
         print(comparison.shards(), flush=True)
-    if not (given.memory or given.big or given.cluster or given.shards):
+    if not (given.memory or given.many or given.big or given.cluster or given.shards):
         uses = features.Features(given.makoredis, given.makoctl, given.rounds, given.only)
         print(features.report(uses.measure(given.rows)))
-    return not sweep.faults(cells)
+    return not (sweep.faults(cells) or slower)

@@ -50,12 +50,12 @@ def _ids(rng: Random, number: int) -> list[bytes]:
     return [b"ZADD", b"viewed:%d" % number, *scored]
 
 
-def _mixed(rng: Random, number: int) -> list[bytes]:
+def mixed(rng: Random, number: int) -> list[bytes]:
     return rng.choice((_counter, _session, _record, _ids))(rng, number)
 
 
 def _tagged(rng: Random, number: int) -> list[bytes]:
-    name, key, *rest = _mixed(rng, number)
+    name, key, *rest = mixed(rng, number)
     return [name, b"{tenant}:" + key, *rest]
 
 
@@ -68,7 +68,7 @@ KINDS: dict[str, Callable[[Random, int], list[bytes]]] = {
     "sessions in JSON, with deadlines": _session,
     "hashes of six fields": _record,
     "sets and sorted sets of 2 to 12 ids": _ids,
-    "a mix of those four": _mixed,
+    "a mix of those four": mixed,
     "that mix with one hash tag": _tagged,
     "96 random bytes": _noise,
 }

@@ -21,10 +21,19 @@ def cpu_seconds(pid: int) -> float:
     return nanoseconds / 1e9
 
 
+def _stat_seconds(pid: int, first_field: int) -> float:
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return sum(map(int, fields[first_field:15])) / os.sysconf("SC_CLK_TCK")
+
+
 def cpu_seconds_with_children(pid: int) -> float:
     """Returns the CPU time of a process and of its ended threads and children, to a precision of one clock tick."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+    return _stat_seconds(pid, 11)
+
+
+def children_cpu_seconds(pid: int) -> float:
+    """Returns the part of that which the ended children have used."""
+    return _stat_seconds(pid, 13)
 
 
 def peak_resident_bytes(pid: int) -> int:

@@ -247,9 +247,16 @@ def _add_compare(parser: argparse.ArgumentParser) -> None:
     add("--requests", type=count, default=100_000, help="for --cluster and --shards")
     add("--clients", type=count, default=50, help="for --cluster and --shards")
     add("--memory", action="store_true", help="bytes per key of several kinds, after a load and after a restart")
-    add("--keys", type=count, default=1_000_000, help="for --memory")
+    add("--many", action="store_true", help="CPU time per key of loads, reads, expiry and so on, among many keys")
+    add("--keys", type=_number(int, 1000), default=1_000_000, help="for --memory and --many")
     add("--big", action="store_true", help="CPU time per command at several sizes, and beside dead weight")
-    add("--beside", type=shlex.split, default=[], metavar="COMMAND", help="for --big: starts another build to compare")
+    add(
+        "--beside",
+        type=shlex.split,
+        default=[],
+        metavar="COMMAND",
+        help="for --big and --many: another build to compare",
+    )
     add("--sizes", type=_number(int, 10), nargs="+", default=SIZES, help="for --big: numbers of elements" + _DEFAULT)
     add("--weight", type=count, default=10_000, help="for --big: scales the numbers of idle groups, clients and so on")
     add("--cluster", action="store_true", help="three replicas beside redis-server, without and with WAIT")

@@ -28,6 +28,7 @@ from makobench.costs import COLLECTION_KEYS, KINDS, bytes_per_collection, bytes_
 from makobench.driver import Load
 from makobench.features import Costs, Features
 from makobench.followers import lags_ms
+from makobench.many_keys import ManyKeys
 from makobench.quiet import wait_until_quiet
 from makobench.report import problems, results_table
 from makobench.results import Result
@@ -53,12 +54,15 @@ RETRY_SECONDS = 0.1
 ROUNDS = 3
 ROUNDS_FOLDER = "rounds"
 STEP_SECONDS_MAX = 300
+MANY_SECONDS_MAX = 900
+"""A step may take the first of these, and the experiment with many keys the second."""
 DISKS = "disks"
+MANY = "many"
 EXPERIMENTS = (
-    *(DISKS, "memory", "simulated", "features", "overload", "soak", "applications"),
+    *(DISKS, MANY, "memory", "simulated", "features", "overload", "soak", "applications"),
     *("tpcc", "failover", "followers", "compiler", "geo", "micro"),
 )
-"""The suite runs them in this order. The README needs the first four."""
+"""The suite runs them in this order. The README needs the first five."""
 REDIS = "redis-server"
 EVERYSEC = "redis-server, everysec"
 LAYOUTS = {"one node": (1, 1), "three replicas": (3, 1), "three shards": (3, 3)}
@@ -109,6 +113,8 @@ class Summary(msgspec.Struct):
     simulated: dict[str, dict[int, tuple[float, float]]] = {}
     """By load and number of nodes, thousands of requests a second and the p99 in ms."""
     features: Costs = {}
+    many_keys: int = 0
+    many: Costs = {}
     soak_round_seconds: float = 0.0
     soak_curves: Curves = {}
 
@@ -150,7 +156,8 @@ class Suite:
         for name, action in self._actions():
             began = time.monotonic()
             try:
-                with _time_limit(min(STEP_SECONDS_MAX, started + 60 * self.minutes - began)):
+                seconds_max = MANY_SECONDS_MAX if name == MANY else STEP_SECONDS_MAX
+                with _time_limit(min(seconds_max, started + 60 * self.minutes - began)):
                     action()
             except Exception as error:  # noqa: BLE001 (whatever ends one step, the others are still worth running)
                 self.summary.failures.append(f"{name}: {error}")
@@ -172,6 +179,7 @@ class Suite:
             "micro": self._micro_steps(),
         }
         others = {"features": self._measure_features, "soak": self._soak, "followers": self._measure_followers}
+        others[MANY] = self._measure_many
         for experiment in (name for name in EXPERIMENTS if name in (self.only or EXPERIMENTS)):
             if experiment == "memory":
                 for kind in KINDS:
@@ -189,6 +197,10 @@ class Suite:
     def _measure_features(self) -> None:
         features = Features(self.program, installed_makoctl(), 1 if self.is_quick else ROUNDS)
         self.summary.features = features.measure("GET,MSET" if self.is_quick else "")
+
+    def _measure_many(self) -> None:
+        self.summary.many_keys = MEMORY_KEYS // 250 if self.is_quick else MEMORY_KEYS
+        [self.summary.many] = ManyKeys(self.summary.many_keys).measure(self.program)
 
     def _measure_memory(self, kind: str) -> None:
         self.summary.memory_keys = MEMORY_KEYS // 100 if self.is_quick else MEMORY_KEYS

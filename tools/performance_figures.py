@@ -10,7 +10,7 @@ from statistics import geometric_mean, mean
 
 import msgspec
 
-from makobench import costs, features, followers, plots, results, soak, suite
+from makobench import costs, features, followers, many_keys, plots, results, soak, suite
 from makobench.driver import TIMELINE_SECONDS
 from makobench.report import milliseconds, options_text, table
 from makobench.results import Result
@@ -126,6 +126,12 @@ def span(ratios: Iterable[str]) -> str:
     return " to ".join(dict.fromkeys((min(printed, key=float), max(printed, key=float))))
 
 
+def mean_speed(found: features.Costs) -> str:
+    """Returns the geometric mean of the work that makoredis does per CPU second, as a share of Redis's."""
+    speeds = [other / own for own, other in found.values() if other]
+    return f"{geometric_mean(speeds):.2f}" if speeds else MISSING
+
+
 class Figures:
     """The results of one run."""
 
@@ -146,6 +152,7 @@ class Figures:
             stale.unlink()
         return {
             DISKS: lambda: self._disks() | self._readme(),
+            suite.MANY: self._many,
             "memory": self._memory,
             "simulated": self._simulated,
             "features": self._features,
@@ -269,10 +276,15 @@ class Figures:
 
     def _features(self) -> Values:
         found = self.summary.features
-        speeds = [other / own for own, other in found.values() if other]
+        return {"features_table": features.report(found) if found else MISSING, "features_speed": mean_speed(found)}
+
+    def _many(self) -> Values:
+        found, count = self.summary.many, self.summary.many_keys
         return {
-            "features_table": features.report(found) if found else MISSING,
-            "features_speed": f"{geometric_mean(speeds):.2f}" if speeds else MISSING,
+            "many_keys": str(count),
+            "many_count": f"{count:,}",
+            "many_table": many_keys.report(found) if found else MISSING,
+            "many_speed": mean_speed(found),
         }
 
     def _simulated(self) -> Values:

@@ -59,6 +59,7 @@ PARTS = {
     f"MAKOREDIS_REQUIRE_COMPILED=1 make -C {_CLONE} test PYTHON=python3.15",
     "costs": f"{_BUILD_OLD} && "
     f"{_PYTHON} -m makobench compare --big --row collections --beside {_OLD}/.venv/bin/makoredis",
+    "many-keys": f"{_BUILD_OLD} && {_PYTHON} -m makobench compare --many --beside {_OLD}/.venv/bin/makoredis",
     "scaling": f"{_BUILD_OLD} && {_PYTHON} -m tools.scaling {_OLD}",
 }
 """Each part is a shell command. An hour of seeds has four parts, as have the twenty lives of a deployment, so

@@ -234,6 +234,7 @@ def test_the_suite_goes_on_after_a_failure(tmp_path):
     ("words", "row"),
     [
         pytest.param("--memory --keys 1000", "hashes of six fields", marks=pytest.mark.long),
+        pytest.param("--many --keys 4000", "write to a full cache", marks=pytest.mark.long),
         ("--only memory --rows mset,tls,/ready", "TLS connection with a login"),
         pytest.param("", "import of 20 MB", marks=pytest.mark.long),
         pytest.param("--cluster", "16 SET, WAIT 2", marks=pytest.mark.long),

@@ -97,12 +97,15 @@ def test_the_pages_have_the_mean_of_the_features_and_the_range_of_memory(tmp_pat
     shutil.copy(ROOT / "README.md", tmp_path)
     costs = {"GET": (10.0, 10.0), "KEYS": (400.0, 100.0), "JSON.SET": (30.0, 0.0)}
     sizes = {"ids": [50, 100, 40, 100], "noise": [120, 100, 90, 100]}
-    store(tmp_path / "results", Summary("makobench suite", features=costs, bytes_per_key=sizes))
+    many = {"many": {"DEL": (8.0, 2.0)}, "many_keys": 10**6}
+    store(tmp_path / "results", Summary("makobench suite", features=costs, bytes_per_key=sizes, **many))
     page = generate(tmp_path / "results", tmp_path / "docs")
     assert "| KEYS | 400.0 | 100.0 | 4.00 | | JSON.SET | 30.0 | no module |" in page
     assert "mean of 2 ratios is **2.00**. The highest are: KEYS, 4.0; GET, 1.0." in page
     readme = generate(tmp_path / "results", tmp_path / "docs", "README.md")
-    assert "[0.8 to 2.0 times as many]" in readme and "0.50 times as much work" in readme
+    assert "[0.8 to 2.0 times as many]" in readme and "[0.50 times](docs/performance.md#all-features)" in readme
+    assert "[0.25 times](docs/performance.md#many-keys)** as much work per CPU second among 1,000,000 keys" in readme
+    assert "| DEL | 8.0 | 2.0 | 4.0 |" in page
 
 
 def test_the_leaders_cpu_time_is_shown_beside_that_of_all_nodes(tmp_path):
