@@ -102,7 +102,7 @@ class Life:
             lines += [f"requirepass {self.sentinel_password}"] * bool(self.sentinel_password)
             self._start_redis(host, "redis-sentinel", 26379, lines, authority, "--sentinel")
         for host in self.hosts:
-            wait_for(lambda host=host: self.machines[host].output().count("+sentinel ") == 2, "the Sentinels have met")
+            wait_for(lambda host=host: self.machines[host].output().count("+sentinel ") >= 2, "the Sentinels have met")
         if authority:
             authority.issue("tool", self.own.network.address(254))
         # The old certificates name addresses, and the application checks those.

@@ -11,6 +11,8 @@ from itertools import count, pairwise
 from threading import Thread
 
 import redis
+from redis.backoff import ConstantBackoff
+from redis.retry import Retry
 
 CONFIGURATION = json.loads(sys.argv[1])
 KEYS = [f"orders:{number}" for number in range(16)]
@@ -57,15 +59,22 @@ def hears_expiry():
     return False
 
 
+def _log(error):
+    print(f"retrying after {error!r}", file=sys.stderr)
+
+
 def report(writers):
+    """The checks are retried, because a busy machine may have an election at any time."""
     works = all(writer.writes_again() for writer in writers)
     acknowledged = {member for writer in writers for member in [*writer.acknowledged]}
     errors = {writer.errors.pop() for writer in writers for _ in range(len(writer.errors))}
     times, writers[0].times = writers[0].times, writers[0].times[-1:]
+    retried = Retry(ConstantBackoff(1), WAIT_SECONDS, (redis.RedisError,)).call_with_retry
+    found = retried(lambda: connect().sunion(KEYS), _log) if works else acknowledged
     return {
-        "works": works and hears_expiry(),
+        "works": works and retried(hears_expiry, _log),
         "acknowledged": len(acknowledged),
-        "lost": [member.decode() for member in acknowledged - set(connect().sunion(KEYS))] if works else [],
+        "lost": [member.decode() for member in acknowledged - set(found)],
         "longest_pause": round(max((later - earlier for earlier, later in pairwise(times)), default=0), 2),
         "errors": sorted(errors),
     }
