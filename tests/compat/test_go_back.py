@@ -11,7 +11,7 @@ from redis.sentinel import Sentinel
 from tests.certificates import Authority
 from tests.cluster.archiving import ctl
 from tests.cluster.processes import Cluster, wait_for
-from tests.compat.test_cutover import cut_over, down_after, more, writing
+from tests.compat.test_cutover import cut_over, down_after, more, with_tls, writing
 from tests.forked_process import start_forked
 from tests.sentinels import Deployment
 from tools.ports import free_ports
@@ -143,7 +143,6 @@ def test_after_a_kill_behind_the_commit_the_redis_takes_over(new_server, tmp_pat
 
 def test_the_same_command_goes_on_after_its_machine_has_died(new_server, tmp_path):
     with moved(new_server().start(), tmp_path, sentinels=0) as scene, writing(scene.application()) as written:
-        scene.redis.config_set("masterauth", "theirs")
         for step, reason in ("Cutover.demote", "the way back to"), ("OldCluster.retire", "has taken over"):
             assert scene.go_back(step=step, fault="kill", loses_guard=True)[0] == -signal.SIGKILL
             scene.ours.client_unpause()  # the lease would end by itself
@@ -154,7 +153,7 @@ def test_the_same_command_goes_on_after_its_machine_has_died(new_server, tmp_pat
             assert scene.go_back(*options)[0] == 0, scene.log.read_text()
             scene.assert_nothing_lost(written)
         scene.old.restart(scene.old.master)
-        assert takes_writes(scene.redis) and not takes_writes(scene.ours)
+        scene.assert_master(scene.old.master)
 
 
 def test_a_redis_that_restarts_before_its_promotion_does_not_take_over(new_server, tmp_path):
@@ -190,6 +189,47 @@ def test_what_would_lose_data_or_clients_is_refused(new_server, tmp_path):
         scene.assert_master(port)
         scene.redis.replicaof("NO", "ONE"), scene.redis.set("own", 1)
         assert "--replace deletes its data" in scene.go_back()[1] and scene.redis.exists("own")
+
+
+def test_a_redis_with_sentinels_of_its_own_is_refused(new_server, tmp_path):
+    """They would take a master that calls itself a replica for down, and replace it by a server without the data."""
+    node = new_server().start()
+    with Deployment(tmp_path / "old", replicas=0, sentinels=1) as old:
+        theirs = old.client(old.master)
+        wait_for(lambda: theirs.pubsub_numsub("__sentinel__:hello")[0][1], "the Sentinel watches it")
+        assert "SENTINEL REMOVE" in ctl("-p", node.port, "go-back", f"127.0.0.1:{old.master}", status=1)["error"]
+        assert takes_writes(theirs) and takes_writes(node.client())
+
+
+def test_the_nodes_name_no_loopback_address_to_clients_on_other_machines(new_server, tmp_path):
+    elsewhere = """
+from makoredis.copying.cutover import destination, users
+destination.clients_of = lambda node: [each | {b"addr": b"192.0.2.1:5000"} for each in users.clients_of(node)]
+"""
+    program, log = elsewhere + PROGRAM.format(step="NewRedis.close", fault="int", loses_guard=False), tmp_path / "log"
+    node = new_server(parameters={"sentinel-master-name": "m"}).start()
+    with Deployment(tmp_path / "old", replicas=0, sentinels=0) as old, node.client() as application:
+        assert takes_writes(application)
+        tool = start_forked(["-p", node.port, "go-back", f"127.0.0.1:{old.master}"], log, program=program)
+        try:
+            assert tool.wait(120) == 1 and "other machines cannot reach" in log.read_text(), log.read_text()
+        finally:
+            tool.kill()
+        assert takes_writes(application)
+
+
+def test_the_nodes_name_no_redis_without_tls_to_clients_with_it(new_server, tmp_path):
+    authority = Authority(tmp_path / "ca")
+    node, port = with_tls(new_server, authority, {"tls-auth-clients": "no", "sentinel-master-name": "m"})
+    with Deployment(tmp_path / "old", replicas=0, sentinels=0) as old:
+        with node.client() as administrator:
+            administrator.execute_command("ACL SETUSER admin on >ours ~* &* +@all")
+        words = ["-p", port, "--tls", "--insecure", "--user", "admin", "--password", "ours"]
+        words += ["go-back", f"127.0.0.1:{old.master}"]
+        with redis.Redis(port=port, **authority.client_options(None)) as application:
+            assert takes_writes(application) and "is connected with TLS" in ctl(*words, status=1)["error"]
+            application.config_set("port", 0)
+        assert "has no port without TLS" in ctl(*words, status=1)["error"]
 
 
 def test_a_protected_cluster_of_three_goes_back_under_load(tmp_path, monkeypatch):

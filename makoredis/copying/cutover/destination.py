@@ -1,5 +1,6 @@
 """Chooses the address under which clients are sent to a new master, by trying their way. Functions raise Failed."""
 
+import os
 import socket
 import ssl
 from contextlib import closing, suppress
@@ -7,10 +8,14 @@ from dataclasses import replace
 from ipaddress import ip_address
 from typing import Any
 
-from makoredis.client.wire import Address, Failed, Refused, Wire
+from makoredis.base.addresses import is_loopback
+from makoredis.client.wire import Address, Failed, Refused, Wire, plain, shown
 from makoredis.copying.cutover.sentinels import REPLY_SECONDS, Sentinels
+from makoredis.copying.cutover.users import Client, clients_of
 
 _KINDS = ("DNS", "IP Address")
+_GREETINGS = (b"NULL", b"hello", b"auth")
+"""A connection with such a last command may be a tool's that has not logged in yet."""
 
 
 def reachable(new: Address, old_master: Address, sentinels: Sentinels) -> Address:
@@ -34,6 +39,37 @@ def reachable(new: Address, old_master: Address, sentinels: Sentinels) -> Addres
         except Failed as error:
             problems.append(str(error))
     raise Failed("; ".join(problems))
+
+
+def check_reach(nodes: list[Address], new: Address) -> None:
+    """Proves that a cluster's clients can use an address that its Sentinel ports name. Raises: Refused too."""
+    is_spread = len(nodes) > 1 and not all(is_loopback(node.host) for node in nodes)
+    for node in nodes:
+        clients = [each for each in clients_of(node) if b"U" not in each[b"flags"]]
+        if (is_loopback(new.host) or new.host in ("::", "0.0.0.0")) and (is_spread or any(map(_is_remote, clients))):
+            raise Failed(f"clients on other machines cannot reach {new.place}; name it by an address that they can")
+        _check_tls(node, clients, new)
+
+
+def _is_remote(client: Client) -> bool:
+    theirs, ours = (client[name].rpartition(b":")[0].strip(b"[]").decode() for name in (b"addr", b"laddr"))
+    return theirs != ours and not is_loopback(theirs)
+
+
+def _check_tls(node: Address, clients: list[Client], new: Address) -> None:
+    """Clients keep their protocol when they move. The tool's user may have another one than the applications."""
+    names = (b"port", b"tls-port") if new.tls is None else (b"tls-port", b"port")
+    kind, other_kind = ("without", "with") if new.tls is None else ("with", "without")
+    with closing(Wire(node, REPLY_SECONDS)) as wire:
+        port, other_port = (int(plain(wire.ask(b"CONFIG", b"GET", name))[1]) for name in names)
+    remedy = f"name a port {other_kind} TLS of {new.host}, {other_kind} --redis-tls"
+    if not port and (node.tls is None) != (new.tls is None):
+        raise Failed(f"{node.place} has no port {kind} TLS, so its clients could not use {new.place}; {remedy}")
+    for each in clients:
+        is_tool = each[b"user"] == os.fsencode(node.user) or each[b"cmd"].startswith((b"mako", *_GREETINGS))
+        if other_port and each[b"laddr"].endswith(b":%d" % other_port) and not is_tool:
+            user = f"the user {shown(each[b'user'])} is connected {other_kind} TLS"
+            raise Failed(f"{user}, and could not use {new.place}; {remedy}")
 
 
 def certified(new: Address, old_master: Address) -> Address:

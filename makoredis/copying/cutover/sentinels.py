@@ -212,9 +212,15 @@ def watched(source: Address) -> Failed:
 def refuse_if_watched(source: Address) -> None:
     """Raises Failed if the source is a Sentinel, or shows that it has some."""
     refuse_if_sentinel(source, "add --master-name with one of: {names}")
-    with suppress(Refused), closing(Wire(source, REPLY_SECONDS)) as wire:
-        if plain(wire.ask(b"PUBSUB", b"NUMSUB", HELLO_CHANNEL))[1]:
-            raise watched(source)
+    if is_watched(source):
+        raise watched(source)
+
+
+def is_watched(server: Address) -> bool:
+    """Returns whether a server shows that it has Sentinels."""
+    with suppress(Refused), closing(Wire(server, REPLY_SECONDS)) as wire:
+        return bool(plain(wire.ask(b"PUBSUB", b"NUMSUB", HELLO_CHANNEL))[1])
+    return False
 
 
 def refuse_if_sentinel(server: Address, remedy: str) -> None:

@@ -12,9 +12,9 @@ from makoredis.client.info import info_fields, info_of
 from makoredis.client.wire import Address, Failed, NoReply, Refused, Wire, Words
 from makoredis.copying.archive.archive import report
 from makoredis.copying.cutover import parameters, redis_role
-from makoredis.copying.cutover.destination import certified
+from makoredis.copying.cutover.destination import certified, check_reach
 from makoredis.copying.cutover.redis_role import DEMOTE, PROMOTE
-from makoredis.copying.cutover.sentinels import REPLY_SECONDS, refuse_if_sentinel
+from makoredis.copying.cutover.sentinels import REPLY_SECONDS, is_watched, refuse_if_sentinel
 from makoredis.copying.cutover.steps import NotPromoted, ask
 from makoredis.copying.feed import replicas
 from makoredis.copying.feed.replica_versions import VERSIONS
@@ -25,6 +25,8 @@ CONTACT_SECONDS = 20.0
 """The Redis may spend so long without a link to this process, and without a copy under way."""
 _RESET: Words = (b"CONFIG", b"RESETSTAT")
 """The checks of the copy count evictions and failed commands."""
+_LENT = "makoredis-go-back-"
+"""A Redis without a `masterauth` gets one until the end. By this prefix, a repeated command knows to remove it."""
 _OF_THE_MACHINE = ("maxmemory", "maxclients", "databases")
 """The Redis keeps these parameters. The checks of its copy show whether they suffice."""
 
@@ -51,8 +53,6 @@ class NewRedis:
         self._cluster = cluster
         self._options = options
         self._link = ("", 0)
-        self._lends_password = False
-        """The Redis has no `masterauth` of its own, and gets one until the end."""
 
     def close(self) -> None:
         self.listener.close()
@@ -73,7 +73,12 @@ class NewRedis:
             ) from None
         if redis_role.setting(self.address, "replica-read-only") == "no":
             raise redis_role.takes_writes_as_replica(self.address)
-        return certified(self.address, self._cluster.address) if self._cluster.moves_clients else self.address
+        if not self._cluster.moves_clients:
+            return self.address
+        destination = certified(self.address, self._cluster.address)
+        if self._cluster.sentinels is None and not self._cluster.has_successor:  # real Sentinels try it themselves
+            check_reach(self._cluster.members, destination)
+        return destination
 
     def prepare(self) -> None:
         """Proves that the Redis has no data of its own, and opens the port for it. It changes nothing there."""
@@ -84,9 +89,11 @@ class NewRedis:
         if has_tls == "yes" and not options.tls_files[0]:
             remedy = "name a certificate that it trusts, such as its own, with --replica-cert and --replica-key"
             raise Failed(f"{place} replicates with TLS; {remedy}")
-        self._lends_password = not password
+        if is_watched(self.address):
+            remedy = "run `SENTINEL REMOVE` for it at each of them, and `SENTINEL MONITOR` after the way back"
+            raise Failed(f"Sentinels watch {place}, and would replace it while it is a replica; {remedy}")
         self.serving = replicas.Options(
-            password or secrets.token_hex(20),
+            password or _LENT + secrets.token_hex(20),
             _version(self._check_replaceable()),
             options.log_bytes,
             options.patience_seconds,
@@ -115,7 +122,7 @@ class NewRedis:
         missing, notes = parameters.compare(wanted, ours, self.address.place)
         for note in notes:
             report("warning", note)
-        missing |= {"masterauth": self.serving.password} if self._lends_password else {}
+        missing |= {"masterauth": self.serving.password} if self.serving.password.startswith(_LENT) else {}
         self._check_replaceable()
         ask(
             self.address,
@@ -158,7 +165,7 @@ class NewRedis:
             self._return_password()
 
     def _return_password(self) -> None:
-        if self._lends_password:
+        if (redis_role.setting(self.address, "masterauth") or "").startswith(_LENT):
             ask(self.address, [(b"CONFIG", b"SET", b"masterauth", b"")])
 
     def promote(self) -> None:
