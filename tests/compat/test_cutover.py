@@ -291,6 +291,7 @@ def test_a_rehearsal_leaves_the_old_deployment_as_it_was(new_server, tmp_path):
             files = [{*re.findall(r"(?m)^\w.*", path.read_text())} for path in sorted(old.folder.glob("*/redis.conf"))]
             return files, source.config_get(), source.acl_list(), len(sentinel.sentinel_slaves("m"))
 
+        sentinel.sentinel_set("m", "down-after-milliseconds", 50_000)  # it takes a second to reconnect below
         before = state()
         with following(source, target, log, "--master-name", "m", "--users", port=old.sentinels[0]) as tool:
             wait_for(lambda: source.info()["connected_slaves"] == 2, "the tool is listed")
