@@ -1,5 +1,6 @@
 """`makoctl go-back` gives the data and the clients to a Redis. Whatever stops it, exactly one side takes writes."""
 
+import re
 import signal
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -185,7 +186,7 @@ def test_what_would_lose_data_or_clients_is_refused(new_server, tmp_path):
         assert "raise its maxmemory" in scene.go_back()[1]
         scene.redis.config_set("maxmemory", 0)
         scene.ours.json().set("document", "$", {})
-        assert "'document': Redis 7.0 cannot take" in scene.go_back()[1]
+        assert re.search("'document': Redis 7.0 cannot take .*; delete that at the cluster", scene.go_back()[1])
         scene.assert_master(port)
         scene.redis.replicaof("NO", "ONE"), scene.redis.set("own", 1)
         assert "--replace deletes its data" in scene.go_back()[1] and scene.redis.exists("own")
@@ -201,13 +202,14 @@ def test_a_redis_with_sentinels_of_its_own_is_refused(new_server, tmp_path):
         assert takes_writes(theirs) and takes_writes(node.client())
 
 
-def test_the_nodes_name_no_loopback_address_to_clients_on_other_machines(new_server, tmp_path):
+@pytest.mark.parametrize("name", ["sentinel-master-name", "sentinel-port"])
+def test_the_nodes_name_no_loopback_address_to_clients_on_other_machines(new_server, tmp_path, name):
     elsewhere = """
 from makoredis.copying.cutover import destination, users
 destination.clients_of = lambda node: [each | {b"addr": b"192.0.2.1:5000"} for each in users.clients_of(node)]
 """
     program, log = elsewhere + PROGRAM.format(step="NewRedis.close", fault="int", loses_guard=False), tmp_path / "log"
-    node = new_server(parameters={"sentinel-master-name": "m"}).start()
+    node = new_server(parameters={name: free_ports(1)[0]}).start()
     with Deployment(tmp_path / "old", replicas=0, sentinels=0) as old, node.client() as application:
         assert takes_writes(application)
         tool = start_forked(["-p", node.port, "go-back", f"127.0.0.1:{old.master}"], log, program=program)

@@ -57,7 +57,9 @@ class Receipt(msgspec.Struct):
 class ReplicaForms:
     """For one full copy and the stream behind it."""
 
-    def __init__(self, version: str, *, skips: bool) -> None:
+    def __init__(self, version: str, *, skips: bool, remedy: str = "") -> None:
+        """`remedy` replaces the advice on what the replicas cannot take, which names options of `serve-replicas`."""
+        self._remedy = remedy
         self._version = version
         self._skips = skips
         self._warned: set[bytes] = set()
@@ -145,7 +147,8 @@ class ReplicaForms:
         text = f"{shown(key)}: Redis {self._version} cannot take {what}"
         if not self._skips:
             newer = "start again" if version == NEVER else f"pass --replica-version {version} if the replicas have it"
-            raise Unsupported(f"{text}; {newer}, or leave such things out with --skip-unsupported")
+            remedy = self._remedy or f"{newer}, or leave such things out with --skip-unsupported"
+            raise Unsupported(f"{text}; {remedy}")
         if key not in self._warned and len(self._warned) < WARNINGS_MAX:
             self._warned.add(key)
             is_last = len(self._warned) == WARNINGS_MAX

@@ -66,6 +66,8 @@ class Options:
     tls_files: tuple[str | None, str | None, str | None]
     """These are the certificate, its key, and the authority of the replicas' certificates."""
     skips_unsupported: bool = False
+    remedy: str = ""
+    """See `ReplicaForms`."""
 
 
 class _Link:
@@ -139,7 +141,7 @@ class _Master:
         subscription = Subscription(log_bytes=options.log_bytes, has_messages=True)
         self._new_feed = partial(Feed, address, subscription, options.patience_seconds, report)
         self._password = os.fsencode(options.password)
-        self._new_forms = partial(ReplicaForms, options.version, skips=options.skips_unsupported)
+        self._new_forms = partial(ReplicaForms, options.version, skips=options.skips_unsupported, remedy=options.remedy)
         self._version = options.version
         self._tls = _tls(*options.tls_files)
         self._scope = trio.CancelScope()

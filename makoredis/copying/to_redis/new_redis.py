@@ -98,6 +98,7 @@ class NewRedis:
             options.log_bytes,
             options.patience_seconds,
             (*options.tls_files, None) if has_tls == "yes" else (None, None, None),
+            remedy="delete that at the cluster, or go back to a Redis that has it",
         )
         with closing(Wire(self.address, REPLY_SECONDS)) as wire:
             host, port = options.listen or (wire.local_host(), 0)

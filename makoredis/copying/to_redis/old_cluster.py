@@ -4,6 +4,7 @@ import secrets
 from contextlib import suppress
 
 from makoredis.base.levels import WAY_BACK, refusal_text
+from makoredis.base.ports import PORT_KINDS, Port
 from makoredis.base.record import changed
 from makoredis.client.info import info_of
 from makoredis.client.wire import Address, Failed, Refused, plain
@@ -35,9 +36,10 @@ class OldCluster:
             raise Failed(f"{address.place} is a standby of {mark.source}; go back from that cluster, or promote this")
         if self._standby.role.level < WAY_BACK:
             raise Failed(refusal_text("go-back", WAY_BACK, self._standby.role.level).removeprefix("ERR "))
-        named, masters = plain(ask(self.address, [(b"CONFIG", b"GET", MASTER_NAME), (b"SENTINEL", b"MASTERS")]))
+        names = (MASTER_NAME, *map(str.encode, PORT_KINDS[Port.SENTINEL].parameters))
+        values, masters = plain(ask(self.address, [(b"CONFIG", b"GET", *names), (b"SENTINEL", b"MASTERS")]))
         self.sentinels = None if sentinel is None else Sentinels(sentinel, as_dict(masters[0])["name"])
-        self.moves_clients = sentinel is not None or bool(named[1])
+        self.moves_clients = sentinel is not None or not {*values[1::2]} <= {b"", b"0"}
         """Sentinels, or the nodes' Sentinel ports, send the clients to the Redis with the logins that they have."""
 
     @property
