@@ -352,21 +352,24 @@ class Node(Host):
         """Whether this node belongs to the cluster, so that it gets definitions and changes."""
         return self.settings.id in self.metadata.core.status().configuration.members()
 
+    def client_ports(self) -> dict[NodeId, tuple[str, int, int]]:
+        """Returns each member's host, plain port and TLS port, as far as they are known. A closed port is 0."""
+        members = self.metadata.core.status().configuration.members()
+        known = {node: (*at, self.settings.tls_ports.get(node, 0)) for node, at in self.settings.clients.items()}
+        for node, hello in self._hellos().items():
+            if hello.client_port or hello.client_tls_port:
+                known[node] = (hello.client_host, hello.client_port, hello.client_tls_port)
+        return {node: ports for node, ports in known.items() if node in members}
+
     def client_addresses(self, *, has_tls: bool = False) -> dict[NodeId, tuple[str, int]]:
         """Where the members listen for clients, as far as it is known.
 
         Args:
             has_tls: for a client that speaks TLS; who listens only for such, or for no such, is named in either case.
         """
-        members = self.metadata.core.status().configuration.members()
-        known = {node: (*at, self.settings.tls_ports.get(node, 0)) for node, at in self.settings.clients.items()}
-        for node, hello in self._hellos().items():
-            if hello.client_port or hello.client_tls_port:
-                known[node] = (hello.client_host, hello.client_port, hello.client_tls_port)
         return {
             node: (host, (tls_port or port) if has_tls else (port or tls_port))
-            for node, (host, port, tls_port) in known.items()
-            if node in members
+            for node, (host, port, tls_port) in self.client_ports().items()
         }
 
     def zone_of(self, node: NodeId) -> str:

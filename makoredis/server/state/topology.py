@@ -77,16 +77,9 @@ def named_master(node: Node) -> NodeId | None:
 
 def without_port(node: Node, *, has_tls: bool) -> set[NodeId]:
     """Returns the members that listen only for clients of the other kind."""
-    lacking: set[NodeId] = set()
-    for member in node.client_addresses():
-        hello = None if node.transport is None else node.transport.callers.hellos.get(member)
-        if hello is not None and (hello.client_port or hello.client_tls_port):
-            port = hello.client_tls_port if has_tls else hello.client_port
-        else:
-            port = node.settings.tls_ports.get(member, 0) if has_tls else node.settings.clients[member][1]
-        if not port:
-            lacking.add(member)
-    return lacking
+    return {
+        member for member, (_, port, tls_port) in node.client_ports().items() if not (tls_port if has_tls else port)
+    }
 
 
 def sentinel_places(node: Node, *, has_tls: bool) -> dict[NodeId, tuple[str, int]]:
