@@ -238,7 +238,10 @@ def _findings(folder: Folder, source: Source) -> list[str]:
     if source.has_tls and folder.authority.bridge is None:
         lines.append(f"Before the takeover, have the TLS clients and Sentinels trust {own / 'ca.crt'} too.")
     if plan.is_open:
-        lines.append("warning: as at the Redis, the default user has no password; set one with CONFIG SET requirepass")
+        lines.append(
+            "warning: as at the Redis, the default user has no password, and the nodes listen at all addresses of "
+            "their hosts; guard the ports with a firewall, or set a password with CONFIG SET requirepass"
+        )
     if plan.maxmemory == "0":
         lines.append("warning: as at the Redis, memory has no limit; set one with CONFIG SET maxmemory")
     return lines

@@ -12,7 +12,7 @@ from itertools import count
 import msgspec
 
 from makoredis.admin.init.plan import OldSentinels, Ports
-from makoredis.base.addresses import address_text
+from makoredis.base.addresses import address_text, is_loopback
 from makoredis.base.record import record
 from makoredis.client.info import INFO_SECONDS, info_of
 from makoredis.client.wire import Address, Failed, NoReply, Refused, Wire, plain
@@ -20,7 +20,7 @@ from makoredis.copying.cutover.parameters import chosen, values_of
 from makoredis.copying.cutover.sentinels import refuse_if_watched
 from makoredis.copying.cutover.users import users_of
 from makoredis.copying.loader.target import as_dict
-from makoredis.server.users.user import User
+from makoredis.server.users.user import DEFAULT, User
 
 _LOGINS = (
     "a Redis's login is --source-user and REDISCLI_AUTH, a Sentinel's --sentinel-user and MAKOREDIS_SENTINEL_PASSWORD"
@@ -121,6 +121,11 @@ def _read_master(
     with closing(Wire(master, INFO_SECONDS)) as wire:
         replies = wire.ask_all([(b"CONFIG", b"GET", name) for name in (b"port", b"tls-port", b"tls-auth-clients")])
     users = users_of(master)
+    if users[DEFAULT].is_open() and any(map(is_loopback, (master.host, *addresses_of(master.host)))):
+        raise Failed(
+            f"{master.place} needs no password, and perhaps only its own machine reaches it, but the cluster would be "
+            "open to the network; run `CONFIG SET requirepass` there, or name it by an address for other machines"
+        )
     shown: dict[str, str] = dict(each for each in plain(replies) if isinstance(each, list) and each)
     plain_port, tls_port = int(shown.get("port", 0)), int(shown.get("tls-port", 0))
     places = [*others, *((master.host, port) for port in (master.port, plain_port, tls_port) if port)]

@@ -71,6 +71,9 @@ def test_a_redis_without_a_password_or_sentinels_keeps_the_limits_of_its_default
     monkeypatch.delenv("REDISCLI_AUTH")
     with Deployment(tmp_path, replicas=0, sentinels=0) as alone:
         alone.client(alone.master).execute_command("ACL SETUSER", "default", "-flushall")
+        assert init(alone.master) == 1 and not OWN.parent.exists(), "only its own machine is known to reach it"
+        assert "open to the network" in capsys.readouterr().err
+        monkeypatch.setattr(source, "is_loopback", lambda host: False)
         assert init(alone.master) == 0
     output = capsys.readouterr().out
     assert "--cut-over" in output and "has no password" in output and "requirepass" not in parameters_of("a")
