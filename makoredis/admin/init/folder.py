@@ -1,6 +1,6 @@
 """The folder of `makoredis init`, with a subfolder for the operator and one for each host.
 
-Only the certificates, the lists of hosts, changed ports, and the package with its scripts are ever replaced.
+Only the certificates, the lists of hosts, changed ports, the package and the scripts are ever replaced.
 Any other file is written if it is missing, so it keeps the operator's edits. Each change can be repeated after an
 interruption.
 """
@@ -41,6 +41,8 @@ _SENTINELS = re.compile(rb"(?<=MAKOREDIS_SENTINELS=)[^\r\n]*")
 _NODE_UNIT = "makoredis@.service"
 _ARCHIVE_UNIT = "makoredis-archive.service"
 """`install.sh` installs a service only if the host's folder has its unit."""
+_AWAITED = "awaited"
+"""This marks a first host until `deploy.sh` has installed it. Meanwhile the script does not wait for the others."""
 
 
 def create(
@@ -73,7 +75,7 @@ def create(
         (new / DEPLOY).chmod(0o700)
         _add_files(new / OPERATOR, own)
         for host in plan.zones:
-            _add_files(new / host, {"users.acl": users, "awaited": ""})  # deploy.sh deletes the latter
+            _add_files(new / host, {"users.acl": users, _AWAITED: ""})
         Folder(new).write_hosts(plan.hosts())
         if package is not None:
             Folder(new).set_package(package)
@@ -112,6 +114,7 @@ class Folder:
             if host in self.plan.zones:
                 raise Failed(f"{host} has a node already; {self.path / DEPLOY} installs it again")
         self.plan.zones |= zones
+        self._renew_scripts([*zones])
         self.write_hosts([*zones])
 
     def remove(self, host: str) -> None:
@@ -122,7 +125,8 @@ class Folder:
             raise Failed(f"a cluster needs {HOSTS_MIN} hosts; first add another one with --add")
         if host == self.plan.archiver:
             raise Failed(f"{host} runs the archiver; first move that with --archiver HOST")
-        (self.path / host / _NODE_UNIT).unlink(missing_ok=True)
+        for name in (_NODE_UNIT, _AWAITED):
+            (self.path / host / name).unlink(missing_ok=True)
         del self.plan.zones[host]
         self.write_hosts([])
 
@@ -131,20 +135,26 @@ class Folder:
             raise Failed(f"{host} runs the archiver already")
         (self.path / self.plan.archiver / _ARCHIVE_UNIT).unlink(missing_ok=True)
         self.plan.archiver = host
+        self._renew_scripts([host])
         self.write_hosts([host])
 
     def set_package(self, package: Path) -> None:
-        """Has `deploy.sh` install this package. The scripts are renewed, because those of 0.10.0 know no package."""
+        """Has `deploy.sh` install this package."""
         replace_file(self.path / PROGRAMS, shipped(f"init/{PROGRAMS}"), _PRIVATE)
         replace_file(self.path / PACKAGE, package.read_bytes(), _PRIVATE)
-        for host in self.plan.hosts():
+        self._renew_scripts(self.plan.hosts())
+
+    def _renew_scripts(self, hosts: list[str]) -> None:
+        """The scripts of an earlier release know neither a package, nor where the present units read their files."""
+        for host in hosts:
+            (self.path / host).mkdir(0o700, exist_ok=True)
             replace_file(self.path / host / "install.sh", shipped("init/install.sh"), _PRIVATE)
         replace_file(self.path / DEPLOY, shipped(f"init/{DEPLOY}"), 0o700)
 
     def set_ports(self, ports: Ports) -> None:
         """Notes new values of `contents.changing_ports`, for later hosts and for hosts that are installed again."""
         old, new = (contents.changing_ports(each).encode() for each in (self.plan.ports, ports))
-        for file in (self.path / host / "makoredis.yml" for host in self.plan.zones):
+        for file in sorted(self.path.glob("*/makoredis.yml")):  # a removed host may be added again
             text = file.read_bytes().replace(old, new)
             replace_file(file, text, _PRIVATE)
             if new not in text:

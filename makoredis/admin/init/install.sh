@@ -54,7 +54,7 @@ fi
 /usr/local/bin/makoredis --version
 
 user makoredis
-if grep -qs "^EnvironmentFile=-\{0,1\}$etc/" ./*.service; then
+if grep -qs "^EnvironmentFile=-\{0,1\}$etc/" ./*.service $units/makoredis*.service; then
     # The units of 0.10.0 have root's files there too, which the node must not replace.
     install -d -o root -g makoredis -m 1775 $etc
 else

@@ -51,21 +51,26 @@ def versions(operator):
     return {node["client_address"][0]: node["version"] for node in operator.await_health("abc")["nodes"]}
 
 
-@pytest.mark.skipif(not Path("/usr/sbin/sshd").exists(), reason="needs OpenSSH's server")
-def test_an_upgrade_rolls_back_a_bad_package_and_continues_after_a_kill(machines, tmp_path, tmp_path_factory):
-    operator, (good, bad) = Operator(machines), packages(machines, tmp_path)
-    subprocess.run(["ssh-keygen", "-qt", "ed25519", "-N", "", "-f", tmp_path / "key"], check=True)
-    # The units' users cannot enter pytest's folders.
+def install_last_release(operator, tmp_path_factory):
+    """Makes a folder and a cluster with the last release. Then the operator gets the present `makoredis`."""
     old, present = sources_of(LAST_RELEASE, tmp_path_factory), operator.own.path("/usr/local/bin/makoredis").read_text()
-    for machine in (machines[name] for name in (*"abc", "operator")):
-        shutil.copytree(old, machine.path("/opt/old"))
+    for machine in (operator.machines[name] for name in (*"abc", "operator")):
+        shutil.copytree(old, machine.path("/opt/old"))  # the units' users cannot enter pytest's folders
         for script in (machine.path(f"/usr/local/bin/{name}") for name in ("makoredis", "makoctl")):
             script.write_text(script.read_text().replace(f"={ROOT}:", "=/opt/old:"))
-        machine.use_openssh(tmp_path / "key")
     operator.run("makoredis init --hosts a,b,c")
     operator.deploy("abc")
     assert set(versions(operator).values()) == {PREVIOUS_VERSION}
     operator.own.path("/usr/local/bin/makoredis").write_text(present)
+
+
+@pytest.mark.skipif(not Path("/usr/sbin/sshd").exists(), reason="needs OpenSSH's server")
+def test_an_upgrade_rolls_back_a_bad_package_and_continues_after_a_kill(machines, tmp_path, tmp_path_factory):
+    operator, (good, bad) = Operator(machines), packages(machines, tmp_path)
+    subprocess.run(["ssh-keygen", "-qt", "ed25519", "-N", "", "-f", tmp_path / "key"], check=True)
+    for name in (*"abc", "operator"):
+        machines[name].use_openssh(tmp_path / "key")
+    install_last_release(operator, tmp_path_factory)
     ids = {node["client_address"][0]: node["id"] for node in operator.ctl("status")["nodes"]}
     operator.ctl(f"transfer {ids['a']} --shard all")
 
@@ -93,6 +98,28 @@ def test_an_upgrade_rolls_back_a_bad_package_and_continues_after_a_kill(machines
     operator.deploy("bc")
     operator.await_health("abc")
     assert machines["c"].path("/etc/makoredis").stat().st_uid == 0
+
+
+def test_a_folder_of_the_last_release_gets_a_host_and_moves_its_archiver(machines, tmp_path_factory):
+    """The cluster is not finalized, so its users are still in the first hosts' files."""
+    operator = Operator(machines)
+    install_last_release(operator, tmp_path_factory)
+    operator.run("makoredis init --add d")
+    operator.deploy("d")
+    operator.await_health("abcd")
+    assert operator.ctl("--host d health", "status")["verdict"] == "healthy"
+
+    operator.run("makoredis init --archiver a")
+    assert machines["c"].run("systemctl", "disable", "--now", "makoredis-archive").returncode == 0
+    shutil.move(machines["c"].path("/var/lib/makoredis-archive"), machines["a"].path("/var/lib"))
+    operator.deploy("a")
+    operator.await_health("abcd")
+
+    # The installed unit stays, and reads a file of root's in that folder.
+    operator.run("makoredis init --remove b")
+    operator.run("makoredis init --add b")
+    operator.deploy("b")
+    assert machines["b"].path("/etc/makoredis").stat().st_uid == 0
 
 
 def test_three_bare_hosts_become_a_cluster(machines, tmp_path):

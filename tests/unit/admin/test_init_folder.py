@@ -10,6 +10,8 @@ from pathlib import Path
 import pytest
 
 from makoredis.admin.init import authority, contents
+from makoredis.admin.init.folder import Folder
+from makoredis.admin.init.plan import Ports
 from makoredis.client.profile import read_profile
 from makoredis.command_line import main
 from tests.cluster.security.test_least_rights import RULES
@@ -84,7 +86,8 @@ def test_a_change_replaces_only_certificates_and_lists_of_hosts():
     admin = read_profile(FOLDER / "operator/admin.profile")
     assert changed_by("--renew") == certificates
     assert changed_by("--add d --zones z") == lists
-    assert changed_by("--remove a") == lists - {"a/makoredis.env"} | {"d/makoredis.env", "a/makoredis@.service"}
+    gone = ("a/makoredis@.service", "a/awaited")
+    assert changed_by("--remove a") == lists - {"a/makoredis.env"} | {"d/makoredis.env", *gone}
     assert json.loads(snapshot()["operator/targets.json"])[0]["targets"] == [
         "10.0.0.2:9380",
         "[fd00::3]:9380",
@@ -183,3 +186,24 @@ def test_a_later_host_gets_no_users():
     assert {name for name, text in snapshot().items() if b"user export" in text} == {
         f"{host}/users.acl" for host in ("a", "10.0.0.2", "fd00::3")
     }
+
+
+@pytest.mark.parametrize(("line", "host"), [("--archiver a", "a"), ("--add vault", "vault")])
+def test_a_host_that_gets_a_unit_gets_the_scripts_that_know_it(line, host):
+    before, scripts = snapshot(), ("deploy.sh", f"{host}/install.sh")
+    for name in scripts:
+        (FOLDER / name).write_text("# of an earlier release")
+    assert init(line) == 0
+    assert [snapshot()[name] for name in scripts] == [before[name] for name in scripts]
+
+
+def test_a_removed_host_is_not_awaited():
+    assert init("--add b") == 0 and init("--remove a") == 0
+    assert {file.parent.name for file in FOLDER.glob("*/awaited")} == {"10.0.0.2", "fd00::3"}
+
+
+def test_a_host_that_returns_has_the_ports_of_the_others():
+    assert [init(f"plain {line}") for line in ("--hosts a,b,c,d --port 6379", "--remove a")] == [0, 0]
+    Folder(Path("plain")).set_ports(Ports())
+    assert init("plain --add a") == 0
+    assert contents.changing_ports(Ports()) in Path("plain/a/makoredis.yml").read_text()
