@@ -1,7 +1,7 @@
 #!/bin/sh
 # Copies each host's folder to that host by ssh, and runs its install.sh there. The package of `makoredis init
 # --package` goes with it. A user other than root needs sudo without a password.
-# Then it waits until the nodes serve and the archive has begun. The status is 1 if a service fails to start.
+# Then it waits until the nodes serve and the archive advances. The status is 1 if a service fails to start.
 #
 #   deploy.sh [USER@]HOST...
 set -eu
@@ -38,10 +38,13 @@ watch() {
     ssh -- "$1" "exec \$([ \$(id -u) = 0 ] || echo sudo) sh -s $2 $3" <<'END'
 unit=$1 end=$(($(date +%s) + 5))
 show() { systemctl show --value -p "$1" "$unit"; }
+# An earlier archiver may have left moments, so one has to be later than the installation, which has written ca.crt.
 has_archive() {
     file=$(sed -n 's/^EnvironmentFile=//p' "/etc/systemd/system/$unit.service")
-    grep ^MAKOREDIS_ "$file" | /usr/local/bin/makoctl --profile /dev/stdin --timeout 5 --json status 2>/dev/null |
-        grep -q '"restorable_ts": *[1-9]'
+    newest_us=$(grep ^MAKOREDIS_ "$file" |
+        /usr/local/bin/makoctl --profile /dev/stdin --timeout 5 --json status 2>/dev/null |
+        grep -o '"restorable_ts": *[0-9]*' | tr -dc '0-9\n' | sort -n | tail -n 1)
+    [ $((${newest_us:-0} / 1000000)) -gt "$(stat -c %Y "${file%/*}/ca.crt")" ]
 }
 # The archiver may have given up while it waited for the nodes.
 [ "$unit:$2" != makoredis-archive:1 ] || systemctl is-failed --quiet "$unit" || systemctl reset-failed "$unit"

@@ -188,6 +188,12 @@ def test_a_failed_first_start_fails_the_deployment_and_plain_ports_close_for_goo
     assert "  port: 0\n  sentinel-port: 0\n" in operator.own.path(f"{FOLDER}/a/makoredis.yml").read_text()
     assert operator.order() == "1"
 
+    # The moments that an earlier archiver has left do not count for one that runs for a while, and archives nothing.
+    machines["c"].kill("makoredis-archive")
+    unit = machines["c"].path("/etc/systemd/system/makoredis-archive.service")
+    unit.write_text(re.sub(r"(?m)^ExecStart=.*", "ExecStart=/bin/sleep 5", unit.read_text()))
+    assert "makoredis-archive on c has failed" in operator.run(f"{FOLDER}/deploy.sh c", 1)
+
 
 def _use_only_ipv6(machines):
     """Gives the hosts' names no other address."""
