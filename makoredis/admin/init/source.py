@@ -12,7 +12,7 @@ from itertools import count
 import msgspec
 
 from makoredis.admin.init.plan import OldSentinels, Ports
-from makoredis.base.addresses import address_text, is_loopback
+from makoredis.base.addresses import address_text
 from makoredis.base.record import record
 from makoredis.client.info import INFO_SECONDS, info_of
 from makoredis.client.wire import Address, Failed, NoReply, Refused, Wire, plain
@@ -119,14 +119,16 @@ def _read_master(
         except Failed:
             raise Failed(f"Sentinels watch {master.place}; name one of them with --from") from None
     with closing(Wire(master, INFO_SECONDS)) as wire:
-        replies = wire.ask_all([(b"CONFIG", b"GET", name) for name in (b"port", b"tls-port", b"tls-auth-clients")])
-    users = users_of(master)
-    if users[DEFAULT].is_open() and any(map(is_loopback, (master.host, *addresses_of(master.host)))):
-        raise Failed(
-            f"{master.place} needs no password, and perhaps only its own machine reaches it, but the cluster would be "
-            "open to the network; run `CONFIG SET requirepass` there, or name it by an address for other machines"
-        )
+        names = (b"port", b"tls-port", b"tls-auth-clients", b"bind", b"protected-mode")
+        replies = wire.ask_all([(b"CONFIG", b"GET", name) for name in names])
     shown: dict[str, str] = dict(each for each in plain(replies) if isinstance(each, list) and each)
+    users = users_of(master)
+    if users[DEFAULT].is_open() and not _admits_everybody(shown):
+        raise Failed(
+            f"{master.place} needs no password, and its bind or protected-mode may keep clients out, but the cluster "
+            "would be open to the network; give it a password, or guard its port with a firewall and set "
+            "`bind 0.0.0.0` and `protected-mode no` there"
+        )
     plain_port, tls_port = int(shown.get("port", 0)), int(shown.get("tls-port", 0))
     places = [*others, *((master.host, port) for port in (master.port, plain_port, tls_port) if port)]
     parameters = {**chosen(values_of(master)), "shows-cluster": "except-info"}
@@ -134,6 +136,12 @@ def _read_master(
         parameters["tls-auth-clients"] = shown.get("tls-auth-clients", "yes")
     taken = {port: host for address, port in places if (host := _host_at(address, hosts))}
     return Source(master, sentinels, users, parameters, plain_port if master.tls else master.port, has_tls, taken)
+
+
+def _admits_everybody(parameters: Mapping[str, str]) -> bool:
+    """Returns whether a Redis is known to take clients at all addresses of its machine, as the nodes will."""
+    addresses = [each.removeprefix("-") for each in parameters.get("bind", "hidden").split()] or ["*"]
+    return parameters.get("protected-mode") == "no" and not {"*", "0.0.0.0", "::*", "::"}.isdisjoint(addresses)
 
 
 def _host_at(address: str, hosts: Collection[str]) -> str:

@@ -67,13 +67,24 @@ def test_other_hosts_get_the_old_ports_themselves(old, capsys):
     assert json.loads((OWN / "cluster.json").read_text())["ports"]["port"] == old.master
 
 
+@pytest.mark.parametrize(
+    ("bind", "mode", "is_open"),
+    [("* -::*", "no", True), ("", "no", True), ("* -::*", "yes", False), ("10.0.0.5 -::1", "no", False)],
+)
+def test_only_a_redis_that_admits_everybody_gives_an_open_cluster(bind, mode, is_open):
+    assert source._admits_everybody({"bind": bind, "protected-mode": mode}) == is_open
+    assert not source._admits_everybody({"protected-mode": mode}), "it hides its addresses"
+
+
 def test_a_redis_without_a_password_or_sentinels_keeps_the_limits_of_its_default_user(tmp_path, monkeypatch, capsys):
     monkeypatch.delenv("REDISCLI_AUTH")
     with Deployment(tmp_path, replicas=0, sentinels=0) as alone:
         alone.client(alone.master).execute_command("ACL SETUSER", "default", "-flushall")
         assert init(alone.master) == 1 and not OWN.parent.exists(), "only its own machine is known to reach it"
         assert "open to the network" in capsys.readouterr().err
-        monkeypatch.setattr(source, "is_loopback", lambda host: False)
+        alone.client(alone.master).config_set("protected-mode", "no")
+        assert init(alone.master) == 1, "it listens at one address"
+        monkeypatch.setattr(source, "_admits_everybody", lambda parameters: True)
         assert init(alone.master) == 0
     output = capsys.readouterr().out
     assert "--cut-over" in output and "has no password" in output and "requirepass" not in parameters_of("a")
