@@ -199,6 +199,7 @@ class Life:
         pause = self.check_application()["longest_pause"]
         self.run(replace)
         assert all("redis-sentinel" not in self.machines[host].services for host in self.hosts)
+        self.await_health()
         assert self.run(health).startswith("healthy")
         return float(re.search(r"paused for ([\d.]+) s", said)[1]), pause
 
