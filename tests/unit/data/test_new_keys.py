@@ -6,8 +6,10 @@ import pytest
 
 from makoredis.data import blocks
 from makoredis.data.access import Access
+from makoredis.data.config import DataConfig
 from makoredis.data.effects import PutValue, SetString
-from makoredis.data.encoding import encode_value
+from makoredis.data.encoding import encode_put, encode_value
+from makoredis.data.keyspace import Keyspace
 from makoredis.data.markers import Marked
 from makoredis.data.values import Hash, List, Set, SortedSet
 from tests.recount import check_counts
@@ -83,3 +85,42 @@ def test_a_restored_or_migrated_key_keeps_its_idle_time():
     rest(database)
     for key in (b"restored", b"migrated", b"migrated later"):
         assert database.last_use(key, NOW_MS) == NOW_MS - 500_000
+
+
+def test_a_restored_key_keeps_a_counter_below_that_of_a_new_one():
+    space, database = taking_new()
+    database.count_uses(Random(1))
+    run(space, "RESTORE", "restored", 0, run(space, "DUMP", "key:1"), "FREQ", 1)
+    assert database.use_count(b"restored", NOW_MS) == 1
+
+
+@pytest.mark.parametrize("effect", [SetString(1, b"k", b"new", 0), PutValue(1, b"k", b"snew")])
+def test_a_follower_dates_counts_and_rolls_back_a_new_key_in_its_own_database(effect):
+    space = Keyspace()
+    database = space.by_id[1]
+    database.put(b"other", b"v")
+    database.begin_packing().takes_new = True
+    space.note_time(NOW_MS - 8000, False)
+    space.note_time(NOW_MS, False)
+    before = space.counts()
+    undo = effect.apply(space)
+    assert database.resting.table.count == 1 and database.last_use(b"k", NOW_MS + 8000) == NOW_MS
+    check_counts(space)
+    undo.apply(space)
+    assert database.all_keys() == [b"other"] and space.counts() == before
+
+
+def test_a_value_that_its_command_holds_stays_awake():
+    space, database = taking_new()
+    value = Hash({b"f": b"v"})
+    PutValue(0, b"k", encode_put(value, space, is_new=True)).apply(space)
+    assert database.peek(b"k") is value
+
+
+@pytest.mark.parametrize("cold_values", [False, True])
+def test_a_start_packs_new_keys_at_once_unless_their_values_may_go_cold(cold_values):
+    space = Keyspace(config=DataConfig(unpacked_keys=0, cold_values=cold_values))
+    SetString(0, b"first", b"v", 0).apply(space)
+    space.pack_loaded()
+    SetString(0, b"large", b"v" * 1000, 0).apply(space)
+    assert space.by_id[0].resting.table.count == (1 if cold_values else 2)

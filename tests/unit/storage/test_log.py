@@ -1,17 +1,22 @@
 """The log: what is appended is read back, and nothing else is."""
 
+from random import Random
+from zlib import crc32
+
 import pytest
 
 from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.consensus.types import Entry, EntryKind, HardState
 from makoredis.storage.engine import Ops
 from makoredis.storage.errors import Damaged
-from makoredis.storage.layout import log_base_key, log_key
+from makoredis.storage.layout import log_base_key, log_key, seal
 from makoredis.storage.log import (
     TRUNCATE_PIECE_ROWS,
     LoadedLog,
     ShardLog,
     TermRuns,
+    decode_record,
+    encode_record,
     hard_state_op,
     load_hard_states,
     load_log,
@@ -178,6 +183,14 @@ def test_a_flipped_bit_anywhere_in_a_record_is_refused(store: Store, position: i
     write(store, [(key, bytes(value))])
     with pytest.raises(Damaged, match="shard 3, log entry 2: checksum mismatch"):
         load(store)
+
+
+@pytest.mark.parametrize("length", [0, 4095, 4096, 100_003])
+def test_a_checksum_is_zlibs_over_key_and_content_at_any_length(length: int) -> None:
+    payload = Random(length).randbytes(length)
+    key, value = encode_record(SHARD, Entry(Term(2), Index(7), EntryKind(0), payload), 1)
+    assert value is not None and decode_record(key, value, "") == (2, 1, EntryKind(0), payload)
+    assert value == crc32(key + value[4:]).to_bytes(4) + value[4:] == seal(key, value[4:])
 
 
 def test_a_record_cut_short_is_refused(store: Store) -> None:
