@@ -52,7 +52,8 @@ Effects = dict[int, list[Effect]] | None
 
 
 class Operation(Entry):
-    """An internal transaction on whole shards, while it waits for room in the window."""
+    """A transaction on whole shards, such as a change of their slots, that has not begun yet. It waits in the `window`,
+    which limits how many cross-shard transactions run at once."""
 
     def __init__(
         self, ticket: Hashable, parts: Mapping[int, Part], session: Session, is_read_only: bool, set_version: int

@@ -189,7 +189,8 @@ class Leader:
         """Whether the clock reading from the start of the turn is recent enough for the next transaction."""
 
     def serving(self, shard: int) -> Participant | None:
-        """Returns the shard's participant if this node leads the shard and holds its lease."""
+        """Returns the `Participant` that runs the shard's transactions, if this node leads the shard and holds its
+        lease."""
         self._is_clock_fresh = self.node.now() - self.shards.turn_began < CLOCK_SECONDS
         return self.shards.serving(ShardId(shard))
 
@@ -438,8 +439,11 @@ class Leader:
         return request.stop == Stop.DECLINED and self.node.now() - self.shards.turn_began > limits.PIPELINE_SECONDS_MAX
 
     def _admit(self, participant: Participant, batch: Batch) -> list[Request]:
-        """Returns the requests that may run now. Late duplicates are dropped; with synchronous execution, those on
-        locked keys are queued."""
+        """Returns the requests that may run now. A late duplicate of a request is dropped.
+
+        With the setting `execution: synchronous`, keys stay locked until their writes are committed. A request on such
+        a key is queued for the lock.
+        """
         in_place, requests = participant.in_place, batch.requests
         while participant.is_synchronous:  # those that queue for locks may stand in the way of further ones
             locked = [each for each in requests if in_place.locked(each.names(), is_exclusive=each.is_write)]

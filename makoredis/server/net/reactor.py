@@ -68,7 +68,8 @@ OUTPUT_BYTES_PAUSE: Final = 256 * 1024 * 1024
 """While more than this waits to be sent to a client, its requests wait too. They are still received, up to
 `client-query-buffer-limit`, because many clients send all of a pipeline before they read."""
 STALL_SECONDS: Final = 2.0
-"""A client at both limits that takes no replies for this long gets an error in place of its waiting requests."""
+"""A client whose waiting input and unsent replies are both at their limits has this long to read a reply. Then it gets
+an error in place of its waiting requests."""
 CLOSE_SECONDS: Final = 5.0
 """A client that the server closes has this many seconds to read its last replies. The time starts again whenever it
 reads some."""
@@ -151,7 +152,8 @@ class Reactor:
         """The durations of the turns that had input, without the background jobs that ran after them."""
         self._watched: dict[int, Callable[[int], None]] = {}
         self._of_peers: set[int] = set()
-        """These descriptors are known not to be listeners for clients."""
+        """The watched descriptors that have turned out not to be listeners for clients, such as connections to other
+        nodes. Their later events skip that check."""
         self._before_output: Callable[[Session], None] | None = None
         self.doors = Doors(self, config, stats, dispatcher.acl)
 
@@ -484,7 +486,8 @@ class Reactor:
             self.clients.end(session, "internal error")
 
     def _end_with(self, session: Session, error: Error | None) -> None:
-        """Answers an error in place of a session's waiting commands, and closes it within the one deadline."""
+        """Drops a session's waiting commands, and sends the error instead, if there is one. The connection closes when
+        the client has read its replies, or has read nothing for `CLOSE_SECONDS`."""
         if error is not None:
             session.connection.send(encode(error, session.protocol))
         self.clients.hang_up(session, "an error has ended its input")
@@ -649,7 +652,8 @@ class Reactor:
             self._end_with(session, timeout_error(may_have_effect=False))
 
     def update_events(self, connection: Connection, events: int = -1) -> None:
-        """Tells the inner epoll what a connection waits for (`Connection.update_events`)."""
+        """Tells the reactor's epoll whether a connection waits to read, to write, or both. By default, that follows
+        from the connection's state (`Connection.update_events`)."""
         if connection.phase is Phase.CLOSED or connection.peer is Peer.GONE:
             return  # its descriptor may be another connection's by now
         if connection.update_events(events):

@@ -44,7 +44,8 @@ _TAKE: Final = 0
 """`Cutter._choose` returns this if the command joins the request."""
 _SET_ASIDE: Final = 1
 _STOP: Final = 2
-"""`Cutter._choose` returns this if the request has to end before the command's step."""
+"""`Cutter._choose` returns this if the request has to end before the command. For a command inside MULTI, the request
+ends before the whole block."""
 
 
 class Cutter:
@@ -76,7 +77,8 @@ class Cutter:
         return used
 
     def _scan(self, session: Session, commands: list[list[bytes]], first: int) -> tuple[list[Route], Asides | None]:
-        """Returns the routes of as many whole steps as fit into one request, and the commands to set aside."""
+        """Returns the routes of as many commands and whole MULTI blocks as fit into one request. Also returns the
+        commands, such as CLIENT REPLY, that are set aside until the request is answered."""
         direct, routes = self.routes.direct, list[Route]()
         end = min(len(commands), first + COMMANDS_MAX)
         is_special, is_lone = session.is_special or self.conditions.is_special, end - first == 1

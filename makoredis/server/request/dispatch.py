@@ -47,7 +47,8 @@ _SENTINEL_PORT: Final = Port.SENTINEL
 _FALL_BACK_ON_REPLICAS: Final = (b"ioredis", b"iovalkey")
 """The cluster clients of these libraries send all commands to replicas once their only master is lost."""
 _STRAY_SECONDS: Final = 600.0
-"""For ten minutes after a node was lost, a client of those libraries that writes to a replica gets one MOVED."""
+"""For this many seconds after a node was lost, an ioredis or iovalkey client that writes to a replica gets MOVED, once
+per connection. That makes it look up the master again."""
 _BEFORE_AUTH = frozenset(("AUTH", "HELLO", "QUIT", "RESET"))
 
 

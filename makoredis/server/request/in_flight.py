@@ -138,7 +138,7 @@ class Requests:
         self._retry_if_renewed(session)
 
     def retry_outdated(self) -> None:
-        """Retries the stalled requests that have waited for this node to learn a new authority version."""
+        """Retries the requests that have waited for this node to learn of newer users and definitions."""
         for session in self._stalled[:]:
             self._retry_if_renewed(session)
 
@@ -220,10 +220,12 @@ class Requests:
             self._forward(NodeId(leader), shard, term, portion, after_ts, 0)
 
     def _withhold(self, session: Session, leader: int, term: int) -> list[Request]:
-        """Handles a request whose rights are in doubt, or that a pause holds. Returns what its leader is sent in its
-        place.
+        """Keeps a request from running, because its user may have lost the right to run it, or a pause holds it.
+        Returns what to send to the leader now, which may be nothing.
 
-        An inquiry brings the result of an earlier attempt. Without one, the router refuses or holds the commands.
+        An earlier attempt may have run already. So the leader usually gets an *inquiry*, which runs no command and only
+        asks for that attempt's result. If there is no such result, the router refuses the commands, or holds them until
+        the pause ends.
         """
         request = session.request
         if self.authority.is_behind():
@@ -406,8 +408,8 @@ class Requests:
 
 
 def _first_closing_step(request: Request) -> int | None:
-    """Returns the position of the first blocking or subscribing step. In an outage, such a step gets a close and no
-    error."""
+    """Returns the position of the first command outside MULTI that blocks or subscribes. In an outage, its connection
+    is closed instead of getting an error."""
     at = 0
     while at < len(request.routes):
         if ends_by_close(request.routes[at].row, request.commands[at]):

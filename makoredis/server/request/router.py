@@ -260,7 +260,11 @@ class Router:
             self.clients.reply(session, replies, self._now)
 
     def _run_asides(self, session: Session, asides: Asides) -> bytes:
-        """Runs the commands that an answered request has set aside. Returns the replies that its client wants."""
+        """Runs the commands, such as CLIENT REPLY, that were taken out of a request because they concern only the
+        connection. Call it when the request is answered.
+
+        Returns all replies in the order of the client's commands, without those that CLIENT REPLY has switched off.
+        """
         wanted, replies = list[bytes](), session.request.replies
         left, start = len(asides), 0
         for at in range(session.request.count):

@@ -543,10 +543,14 @@ class Coordinator:
     # -- decisions
 
     def _run(self, attempt: Attempt, further: list[tuple[int, int]]) -> None:
-        """Commits an independent transaction. Whatever it will see has a lower timestamp than its own.
+        """Tells the shards to run and commit an independent transaction, whose parts need no values from each other.
+
+        Its vector is fixed here, before it runs. That is possible because it will see only transactions with lower
+        timestamps.
 
         Args:
-            further: the other shards, with their epochs, of the places on its keys.
+            further: the (shard, epoch) pairs outside this transaction on which those queued on its keys depend. It may
+                see their writes, so it depends on these shards too.
         """
         plan, ts, proposals = attempt.plan, attempt.ts, attempt.proposals.values()
         vector = join([from_wire(each.vector) for each in proposals if len(each.vector) > 0])
@@ -581,7 +585,8 @@ class Coordinator:
         return not self.liveness.hears([shard for shard, _ in seen])
 
     def _may_name(self, shard: int, epoch: int) -> bool:
-        """Whether a shard that does not take part is likely to get to a timestamp in this epoch."""
+        """Whether a transaction's vector may name a shard that does not take part in it. That requires the shard to be
+        responsive and still in this epoch, so that its watermark is likely to advance."""
         is_current = epoch > 0 and epoch >= self.knowledge.epoch_of(shard) and shard in self.knowledge.shards
         return is_current and shard not in self.liveness.silent and shard not in self.liveness.late
 

@@ -122,8 +122,9 @@ class InPlace:
         reply waits.
 
         Args:
-            others: the replies of several clients, in place of `request`. They are committed or lost together, so the
-                record need not say which client wrote what.
+            request: the id and reply of its one request. They are logged so that a retry gets the same reply.
+            others: the same for the requests of several clients that ran as one transaction, in place of `request`.
+                They are committed or lost together, so the record need not say which client wrote what.
             count: the number of requests in the transaction, if the record does not show it.
         """
         participant = self.participant

@@ -179,7 +179,8 @@ class Order:
             self._used.clear()
 
     def abandon(self) -> None:
-        """Drops the owners, continuations and locks of all places, because none of them will run."""
+        """Makes every queued place forget its transaction and its callback, and drops all locks. The leader has stepped
+        down, so none of these transactions will run here."""
         for place in self.places:
             place.disown()
         self._locks.clear()
@@ -411,4 +412,5 @@ def _any_in(areas: list[KeyLock], names: Sequence[Name]) -> bool:
 
 
 def _nothing() -> None:
-    """Serves as the callback of a placeholder or of a removed place, which are never due."""
+    """Does nothing. It is the `when_due` callback of a `Place` that will never run: a placeholder, or one that has left
+    the queue."""

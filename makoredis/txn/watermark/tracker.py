@@ -72,8 +72,11 @@ class Knowledge:
         return self.heard_version > self.set_version
 
     def note_version(self, version: int) -> None:
-        """Records that a shard set of this version exists. Call it before `advance` for a watermark that came with the
-        version."""
+        """Records that the cluster's list of shards has reached this version.
+
+        If a watermark came with the version, call this before `advance`. Otherwise the global watermark could rise
+        without counting a shard that was just added.
+        """
         if version > self.heard_version:
             self.heard_version = version
 
