@@ -33,13 +33,14 @@ from makoredis.txn.messages import Part, WatchedKey
 from resp.replies import OK
 
 _WITHOUT_KEYS: Final = KEYLESS | MESSAGE | SELECT | BETWEEN | UNWATCH
-"""Commands of these kinds have no key. They go to the shard of the request's first key, so that messages keep their
-order."""
+"""Commands of these kinds have no key. They go to the shard of the request's first key, so that published messages keep
+their order."""
 _KINDS: Final = _WITHOUT_KEYS | MULTI | EXEC | BLOCKING
 _NOWHERE: Final = 0
-"""Stands in `Member.places` for MULTI and EXEC, which go to no shard."""
+"""In the list of each command's shard (`Member.places`), this marks MULTI and EXEC, which go to no shard."""
 _DIVIDED: Final = -1
-"""Stands in `Member.places` for a command such as MSET, of which each shard gets the part with its own keys."""
+"""In the list of each command's shard (`Member.places`), this marks a command such as MSET whose keys are in several
+shards. Each shard gets the part with its own keys."""
 _WORDS_PER_KEY: Final = {"MGET": 1, "MSET": 2, "DEL": 1, "UNLINK": 1, "EXISTS": 1, "TOUCH": 1}
 """The commands that can be split by key, each with the number of arguments that belong to one key."""
 _USING_TIME: Final = frozenset((
@@ -53,7 +54,8 @@ _ERROR: Final = ord("-")
 
 
 def divides(request: Request, table: SlotTable) -> bool:
-    """Returns whether a request can be executed at the shards: each command stays in one, or divides by key."""
+    """Returns whether each shard can run its own part of a request, without values from the others: every command
+    either has its keys in one shard, or can be split by key, as MSET can."""
     if request.kinds & ~_KINDS or len(request.names()) == 0 or request.routes[0].kind == BLOCKING:
         return False
     for at, route in enumerate(request.routes):
@@ -66,7 +68,8 @@ def divides(request: Request, table: SlotTable) -> bool:
 
 
 def place(member: Member, table: SlotTable) -> None:
-    """Finds the shard of each command and key of a request that `divides`."""
+    """Finds the shard of each command and each key of a cross-shard request, and stores them in `member`. The request
+    must be one whose commands the shards can run separately (`divides`)."""
     request, names = member.request, member.names
     shards = [table.shard_of(name[1]) for name in names]
     places: list[int] = []
@@ -95,12 +98,14 @@ def place(member: Member, table: SlotTable) -> None:
 
 
 def is_independent_request(request: Request) -> bool:
-    """Whether a request that executes at the shards needs no votes. That is so if it watches no key."""
+    """Whether a request that is divided among the shards can commit without locks and votes. That is so if it watches
+    no key, because then no shard has a condition to check."""
     return len(request.watches) == 0
 
 
 def uses_time(group: Group) -> bool:
-    """Whether a client could tell that the shards have run a group's commands at different times."""
+    """Whether a group commit has a command, such as EXPIRE or TTL, from which a client could tell that the shards have
+    run their parts at different times."""
     for member in group.members:
         request = member.request
         for at, route in enumerate(request.routes):
@@ -120,7 +125,8 @@ def _written_by(request: Request) -> list[Name]:
 
 
 def _postponed_among(members: list[Member]) -> list[Member]:
-    """Returns the members that watch a key which an earlier one may change, unless that one is postponed too."""
+    """Returns the requests of a group commit that must wait for a later group, because they WATCH a key that an earlier
+    request in this group may change. The writes of postponed requests do not count."""
     written: set[Name] = set()
     postponed: list[Member] = []
     for member in members:
@@ -132,7 +138,7 @@ def _postponed_among(members: list[Member]) -> list[Member]:
 
 
 class _Share:
-    """The commands of a group that go to one shard, and later that shard's replies."""
+    """The commands of a group commit that go to one shard, and later that shard's replies."""
 
     def __init__(self, database: int, protocol: int, caller: Caller) -> None:
         self.request = Request(0, database, protocol, caller)
@@ -141,14 +147,16 @@ class _Share:
         self.routes: list[Route] = []
         self.commands: list[list[bytes]] = []
         self.positions: list[int] = []
-        """Each command's position in the whole group, by which keyspace notifications are ordered (`RunPart`)."""
+        """Each command's position among those of all shards, so that keyspace notifications can be delivered in the
+        order of the commands (`RunPart`)."""
         self.clients: dict[int, tuple[str, bytes]] = {}
         """For each command that may be slow, its client's address and name, for the slow log (`RunPart`)."""
         self.reply_limits: dict[int, int] = {}
-        """By the position at which a request begins, the limit on the bytes of its replies (`RunPart`)."""
+        """For each client's request, the limit on the bytes of its replies from this shard, by the position of its
+        first command here (`RunPart`)."""
         self.least = 0
-        """How many of these commands belong to the group's first step, which is answered however long its replies
-        are."""
+        """How many of these commands belong to the group's first command or MULTI block. The shard runs those however
+        long their replies are, so that a read always makes progress."""
         self.replies: list[bytes] = []
         self.nanos: list[int] = []
         self.taken = 0
@@ -162,7 +170,8 @@ class _Share:
 
 
 class Division:
-    """A group's commands, divided among the shards."""
+    """The commands of a group commit or a single cross-shard request, divided among the shards. It also joins the
+    shards' replies again."""
 
     def __init__(self, group: Group, *, is_notifying: bool) -> None:
         """
@@ -182,7 +191,8 @@ class Division:
         self.changed: set[WatchedKey] = set()
         """The watched keys that the shards' votes have reported as changed."""
         self.postponed = [] if is_independent_request(first) else _postponed_among(group.members)
-        """These members have to leave the group before it commits."""
+        """The requests that WATCH a key which an earlier request of this group commit may write. They have to leave the
+        group before it commits, and run in a later one."""
         left_out = set(self.postponed)
         for member in group.members:
             if member not in left_out:
@@ -256,7 +266,8 @@ class Division:
         return parts
 
     def take_votes(self, results: Mapping[int, bytes]) -> bool:
-        """Decodes the shards' replies. Returns False if a shard refuses writes, or has met a defect."""
+        """Decodes each shard's results: its replies, and the watched keys that have changed. Returns False if a shard
+        refuses writes, as with a full disk, or has met an internal error."""
         if results is self._results:
             return True
         self._awaited = set()
@@ -271,9 +282,11 @@ class Division:
         return True
 
     def overtakers(self) -> list[Member]:
-        """The pipelines that could get ahead of a blocked client, which is to be served between two of their steps.
+        """Returns the pipelines that could overtake a blocked client, such as one in BLPOP. Redis would serve that
+        client right after the command that wakes it, before the rest of the pipeline.
 
-        That client may push to any key, so it is enough that a step before the last one has used an awaited key.
+        The woken client may push to any key. So a pipeline counts if any command or MULTI block before its last has
+        used a key on which a client is blocked.
         """
         return [member for member in self.group.members if self._awaited and self._wakes_early(member.request)]
 
@@ -285,7 +298,9 @@ class Division:
         return any(not self._awaited.isdisjoint(names) for names in earlier)
 
     def answer(self) -> None:
-        """Gives each request its result. Reads whose replies were too long end before their first step without one."""
+        """Gives each request its replies, put together from those of the shards. If a shard has cut a read short
+        because the replies grew too long, the request ends before the first command or MULTI block that lacks a
+        reply."""
         for member in self.group.members:
             self._answer(member)
 
