@@ -1,4 +1,4 @@
-"""Starts the cross-shard transactions of this node's clients at the coordinator, and takes their verdicts.
+"""Starts the cross-shard transactions of this node's clients at the coordinator, and takes their outcomes.
 
 A request executes at the shards if it can (`at_shards`), and otherwise fetches its values (`fetching`). To save
 messages, the requests of several clients share one transaction: they are *members* of a *group*. `contention` forms the
@@ -38,22 +38,25 @@ from makoredis.txn.messages import Part, TransactionId, WatchedKey
 from makoredis.txn.shard.slot_routing import decode_moved
 
 SECONDS_MAX = 0.04
-"""When a group's requests have run on fetched values for this many seconds, its remaining members go to the next
-group."""
+"""When this node has spent this many seconds running a group commit's requests on fetched values, the remaining
+requests go to a later group."""
 GROWTHS_MAX: Final = 3
-"""A group passes its locks on to a successor at most this many times, because other transactions wait for them."""
+"""A group commit that finds it needs more keys, or whose WATCH fails for some requests, is replaced by a new one that
+takes over its locks. That happens at most this many times in a row, because other transactions wait for the locks."""
 PIPELINE_NAMES_MAX: Final = 2000
-"""A pipeline that needs more keys than this, some of them undeclared, is split and runs step by step."""
+"""If a pipeline that runs on fetched values turns out to need more keys than this, it is split into smaller
+requests."""
 NAMES_PER_TURN: Final = 500
-"""With more keys than this, a request's next run waits for the next turn."""
+"""A request that has touched keys which were not fetched has to run again. With more keys than this, that run waits for
+the next turn of the event loop, so that other clients are served in between."""
 
 Effects = dict[int, list[Effect]] | None
-"""The effects that each shard has to commit; None if the transaction is to be aborted (`Combine`)."""
+"""By shard, the effects that it has to commit; None if the transaction is to be aborted (`Combine`)."""
 
 
 class Operation(Entry):
-    """A transaction on whole shards, such as a change of their slots, that has not begun yet. It waits in the `window`,
-    which limits how many cross-shard transactions run at once."""
+    """An internal transaction on whole shards, such as a change of their slots, that has not begun yet. It waits in a
+    queue (`Window`), because only a limited number of cross-shard transactions may run at once."""
 
     def __init__(
         self, ticket: Hashable, parts: Mapping[int, Part], session: Session, is_read_only: bool, set_version: int
@@ -86,23 +89,26 @@ class Scheduler:
         self.contention = Contention(node, self.window)
         self.home_last = HomeLast(leader, fetching)
         self.ended: list[Member] = []
-        """The members whose transactions have ended, each with its verdict and any result. The router takes them."""
+        """The requests whose cross-shard transactions have ended, each with its outcome and any result. The router
+        takes them and answers their clients."""
         self.committed_groups = 0
         self.committed_requests = 0
-        """The number of requests in the shared groups that have committed."""
+        """The number of requests that have committed as part of a group commit."""
         self._divisions: dict[Group, Division] = {}
         self._behind_fences: list[Member] = []
         self.behind_indexes: list[Member] = []
         """These requests wait for a search index, and start again at the next tick."""
         self._begun: dict[Group, None] = {}
-        """The groups that the coordinator has, until their verdicts are taken."""
+        """The groups of requests whose transactions the coordinator is running, until their outcomes are taken."""
         self._operations: set[Operation] = set()
-        """The internal transactions that wait for room in the window."""
+        """The internal transactions on whole shards that wait to begin, because too many cross-shard transactions are
+        in flight."""
 
     # -- arriving
 
     def add(self, session: Session) -> None:
-        """Schedules a session's request that needs several shards. Its path is FETCH or AT_SHARDS."""
+        """Schedules a session's request that needs several shards. Either each shard runs its own commands (the path
+        AT_SHARDS), or this node fetches the values and runs all commands itself (FETCH)."""
         member = Member(session)
         if session.request.path == FETCH:
             self.fetching.survey(member)
@@ -113,7 +119,8 @@ class Scheduler:
         self._start(member)
 
     def coordinate(self, ticket: Hashable, parts: Mapping[int, Part], session: Session, *, is_read_only: bool) -> None:
-        """Schedules an internal transaction on whole shards. It joins no group, and its sender takes the verdict."""
+        """Schedules an internal transaction on whole shards. It is never part of a group commit, and its outcome goes
+        to the router under `ticket`."""
         operation = Operation(ticket, parts, session, is_read_only, self.shards.knowledge.set_version)
         self._operations.add(operation)
         self.window.add(operation)
@@ -136,7 +143,8 @@ class Scheduler:
         return self.coordinator.now_us - int(1e6 * (self.shards.turn_began - at))
 
     def _start(self, member: Member) -> None:
-        """Starts a request, or starts it again with more keys."""
+        """Queues a cross-shard request for a transaction, for the first time or again with keys that its last run
+        lacked. It runs here at once if it names no keys, or may read them from this node's snapshot."""
         if not member.is_live():
             return
         if member.needs is not None and not self.fetching.needs_shards(member):
@@ -162,16 +170,16 @@ class Scheduler:
             self._start(member)
 
     def pass_fences(self) -> None:
-        """Starts the requests that have waited until an earlier, timed-out write of their client could no longer
-        run."""
+        """Starts the requests that were held back behind a timed-out write of the same client, once that write can no
+        longer take effect after them. The others go on waiting."""
         members, self._behind_fences = self._behind_fences, []
         for member in members:
             if member.is_live():
                 self._enter(member)
 
     def postpone(self, delays_us: dict[int, int]) -> None:
-        """Extends each transaction's deadline by the delay that its requests were granted. `delays_us` is by session
-        id."""
+        """Extends each transaction's deadline by the longest extension that one of its clients was granted. `delays_us`
+        is by session id."""
 
         def delay_us(plan: Plan) -> int:
             ticket = plan.ticket
@@ -181,9 +189,10 @@ class Scheduler:
         self.coordinator.postpone(delay_us)
 
     def give_up(self, overdue: list[Session], end: Callable[[Session, bool], None]) -> None:
-        """Calls `end` for the overdue requests that may end now, with whether they may have taken effect.
+        """Calls `end` for those timed-out requests that may be answered now, with whether they may have taken effect.
 
-        The coordinator ends a request's own transaction at the same deadline. A shared one is soon decided or declined.
+        The others end soon: the coordinator ends a transaction of one request at the same deadline, and a group commit
+        has only one attempt.
         """
         if not overdue:
             return
@@ -210,7 +219,8 @@ class Scheduler:
     # -- one group
 
     def begin(self) -> None:
-        """Begins the waiting groups and loans for which there is room now."""
+        """Begins waiting cross-shard transactions, as far as the limits on those in flight allow: groups of requests,
+        internal operations, and requests that borrow other shards' keys."""
         if self.home_last.has_work() or self.home_last.has_guests():
             self.home_last.begin()
         if self.contention.has_work() or self.shards.is_round_delayed:
@@ -257,7 +267,8 @@ class Scheduler:
         return self.scripting.conditions.config.data.notify_events != 0
 
     def _combine(self, group: Group, results: Mapping[int, bytes]) -> Effects:
-        """Decides a group's transaction once all shards have voted. Returns the effects to commit, or None to abort."""
+        """Decides a group commit or a single request's transaction once all shards have voted. If values were fetched,
+        the requests run on them here. Returns the effects to commit, or None to abort."""
         self.contention.has_votes(group)
         if not group.is_shared and not group.members[0].is_live():
             return None
@@ -269,13 +280,13 @@ class Scheduler:
         return self.fetching.combine(group, results, self.coordinator.combined_ts(), partial(self._run, group))
 
     def _has_run_out(self, member: Member) -> bool:
-        """Returns whether a request's discarded runs have used up its timeout. Its ordinary deadline stands still
-        during them."""
+        """Returns whether a request has spent its whole timeout on runs that were discarded because they touched keys
+        that were not fetched. Its ordinary deadline does not count that time."""
         return 1e6 * member.own_needs().seconds >= self.coordinator.timeouts.give_up_after_us
 
     def _count_votes(self, group: Group, results: Mapping[int, bytes]) -> Effects:
-        """Lets the shards commit what they have prepared, unless one votes no, a watch fails, or a blocked client would
-        be overtaken."""
+        """Decides a transaction whose commands the shards have run under locks. Returns {} to commit it. Returns None
+        to abort if a shard votes no, a WATCH fails, or a pipeline would overtake a blocked client that it wakes."""
         division = self._divisions[group]
         if not division.take_votes(results):
             self._fetch_instead(group)
@@ -296,8 +307,8 @@ class Scheduler:
         return None if overtakers else {}
 
     def _fail_watches(self, group: Group, changed: set[WatchedKey]) -> None:
-        """Answers the members whose watch has failed. The others keep their locks, so that no write can fail their
-        watches too."""
+        """Answers the requests of a group commit whose watched keys have changed. The others go on as a new group that
+        takes over the locks, so that no write can fail their WATCH in between."""
         members, group.members, group.may_repeat = group.members, [], True
         for member in members:
             if changed.isdisjoint(member.request.watches):
@@ -316,7 +327,8 @@ class Scheduler:
             self.clients.defer(partial(self._start, member))
 
     def _run(self, group: Group, scratch: Scratch) -> None:
-        """Runs a group's members on the fetched values. Those for which no time is left go to a later group."""
+        """Runs a group commit's requests on this node, on the values fetched from the shards. Requests for which no
+        time is left go to a later group."""
         now, missing, members = self.node.now, scratch.missing, group.members
         latest = now() + SECONDS_MAX
         for count, member in enumerate(members, 1):
@@ -341,8 +353,8 @@ class Scheduler:
             self._grow(group, missing)
 
     def _grow(self, group: Group, missing: Missing) -> None:
-        """Replaces a group by one that also has the missing keys, unless they are too many or it has grown too
-        often."""
+        """Replaces a group commit whose requests have touched unfetched keys by one that fetches those too. Does
+        nothing if they are too many, one of their shards is silent, or the group has been replaced too often."""
         more = {name: int(self.shards.slots.shard_of(name[1])) for name in missing.names}
         is_much = missing.needs_all_shards() or len(more) > NAMES_MAX
         if is_much or group.growths >= GROWTHS_MAX or not self.coordinator.liveness.hears(more.values()):
@@ -350,7 +362,8 @@ class Scheduler:
         self._replace(group, group.owners | more)
 
     def _replace(self, group: Group, owners: dict[Name, int]) -> None:
-        """Begins a group on these keys that takes over the members and locks of one whose votes are being combined."""
+        """Begins a new group commit on the keys in `owners`. It takes over the requests and the locks of `group`, which
+        has all its votes and is about to be aborted."""
         heir = Group(group.members[0])
         heir.members, group.members = group.members, []
         heir.owners, heir.growths, heir.is_mixed = owners, group.growths + 1, group.is_mixed
@@ -361,7 +374,7 @@ class Scheduler:
     # -- verdicts
 
     def finished(self, group: Group, result: Finished) -> None:
-        """Takes the verdict of a group's transaction, and answers or restarts each member."""
+        """Takes the coordinator's outcome for a group of requests, and answers or restarts each request."""
         del self._begun[group]
         self.contention.ended(group, is_answered=result.verdict is Verdict.DONE)
         self.contention.expose(result.exposed, result.further)
@@ -394,7 +407,7 @@ class Scheduler:
                 self._end(member, verdict)
 
     def _declined(self, group: Group, result: Finished) -> None:
-        """Restarts or fails the members of a group whose transaction was given up without any effect."""
+        """Restarts or fails the requests of a group whose transaction was given up without any effect."""
         others: list[Member] = []
         for member in group.members:
             if member.needs is not None and member.needs.missing is not None:
@@ -409,7 +422,8 @@ class Scheduler:
         self.contention.declined(group, others, set(result.blocked))
 
     def _ran(self, member: Member) -> None:
-        """Ends a request that has run on fetched values, or starts it again with the keys that it has lacked."""
+        """Ends a request that has run on fetched values. If it has touched keys that were not fetched, starts it again
+        with those too."""
         missing, request = member.own_needs().missing, member.request
         if missing is None:
             self._end(member, Verdict.DONE)
