@@ -57,7 +57,8 @@ from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.pending import NO_SHARDS
 
 CLOCK_SECONDS: Final = 0.0005
-"""A transaction that begins more than this many seconds into its turn reads the wall clock again."""
+"""The transactions of a turn start from one reading of the wall clock. If the turn has lasted more than this many
+seconds when a batch begins, the clock is read again."""
 
 
 class Batch(AtGate):
@@ -73,8 +74,8 @@ class Batch(AtGate):
         """Before the run, the highest timestamp that the clients have seen; then that of the results."""
         self.now_ms = 0
         self.authority = 0
-        """The version of users and definitions under which the requests were admitted. `Submit` also describes
-        `now_ms`."""
+        """The version of the users, functions and settings against which the clients' node has checked the requests.
+        The leader refuses a batch whose version is too old."""
 
     def of(self, requests: list[Request]) -> "Batch":
         """Returns a batch with only these requests, which is this batch itself if none is left out."""
@@ -124,7 +125,8 @@ class Batch(AtGate):
 
 
 class Deferred(AtGate):
-    """Requests that wait for their place in a shard's order."""
+    """Requests that wait in the shard's queue behind cross-shard transactions on their keys. They run when they reach
+    its front."""
 
     def __init__(self, participant: Participant, batch: Batch) -> None:
         self.participant = participant
@@ -171,26 +173,27 @@ class Leader:
         self.woken: list[WakeWaiter] = []
         """The blocked clients of this node whose keys have changed, so that their commands should be tried again."""
         self.guests: list[tuple[Participant, Batch]] = []
-        """The requests that have to borrow keys of other shards, each with the shard that runs it. The scheduler takes
-        them."""
+        """The requests, such as scripts, that run at a leader on this node but have to borrow keys of other shards,
+        each with that leader. The scheduler takes them, and borrows the keys."""
         self.waiters: dict[int, Waiters] = {}
         """By shard, the clients that are blocked on its keys. `tick` drops those of a leadership that has ended."""
         self.hold: Callable[[Batch], Batch] | None = None
-        """With cold values, holds back the requests that need a disk read, to `run` them later. It returns the other
-        requests."""
+        """A hook for when values may be on disk only. It holds back the requests of a batch that need a disk read, to
+        `run` them later, and returns the others."""
         self.throttle: Callable[[Batch], Batch] | None = None
-        """With search indexes, holds back writers of documents while the indexing lags (`indexing`). It returns the
-        other requests."""
+        """A hook for search indexes. While the indexing lags, it holds back the requests of a batch that write indexed
+        keys (`indexing`), and returns the others."""
         self.is_stopping = False
-        """Whether other nodes' requests are turned away, because their results might not leave any more."""
+        """Whether this node is shutting down. It then refuses other nodes' requests, because their results might not
+        leave any more."""
         self._count_receivers = pubsub.count_receivers
         self._stream = stream
         self._is_clock_fresh = False
         """Whether the clock reading from the start of the turn is recent enough for the next transaction."""
 
     def serving(self, shard: int) -> Participant | None:
-        """Returns the `Participant` that runs the shard's transactions, if this node leads the shard and holds its
-        lease."""
+        """Returns the object that runs a shard's transactions (`Participant`), if this node leads the shard and holds
+        the leader's lease, so that no other node can be leading it. Otherwise returns None."""
         self._is_clock_fresh = self.node.now() - self.shards.turn_began < CLOCK_SECONDS
         return self.shards.serving(ShardId(shard))
 
@@ -258,7 +261,8 @@ class Leader:
         return participant is not None and participant.floor.refuses(batch.authority)
 
     def _run_others(self, participant: Participant, batch: Batch, others: list[Request], writes: list[Request]) -> None:
-        """Groups the requests that may have to wait for something, and runs them with the plain writes."""
+        """Runs a batch's `writes`, which need nothing special, and its `others`, which may have to wait for a lock, a
+        queued transaction or another shard. Requests share a transaction only if they wait for the same things."""
         in_place, order = participant.in_place, participant.order
         alone: list[Request] = []
         shared: list[Request] = []
@@ -284,7 +288,8 @@ class Leader:
             self._defer(participant, batch, requests)
 
     def _defer(self, participant: Participant, batch: Batch, requests: list[Request]) -> None:
-        """Gives requests one place in the shard's order, except those that need a transaction of their own."""
+        """Queues requests behind the cross-shard transactions that are queued for their keys. They share one entry in
+        the shard's queue, except those that need a transaction of their own."""
         in_place, names = participant.in_place, list[Name]()
         copies: list[Request] = []
         for request in requests:
@@ -300,7 +305,8 @@ class Leader:
             in_place.wait_for_place(names, batch.ts, Deferred(participant, deferred))
 
     def run_at_place(self, participant: Participant, batch: Batch) -> None:
-        """Runs deferred requests. They have one timestamp, so all writes are one transaction, and the reads follow."""
+        """Runs requests that have waited behind cross-shard transactions and reached the front of the shard's queue.
+        They have one timestamp, so all writes are one transaction, and the reads follow."""
         in_place, may_run = participant.in_place, participant.has_lease and not self.needs_checks(participant)
         writes: list[Request] = []
         reads: list[Request] = []
@@ -321,8 +327,8 @@ class Leader:
             _hand_back(batch.of(returned))
 
     def _run_fast(self, participant: Participant, batch: Batch) -> list[Request]:
-        """Runs the fast path's requests that a new leader could repeat with the same result, and votes for them.
-        Returns the others."""
+        """Runs requests of the *fast path*, which their node has sent to all replicas at once to save a round trip, and
+        votes for them. Only those qualify that a new leader could repeat with the same result. Returns the others."""
         if participant.proposals.has_uncommitted_facts() or participant.space.config.notify_events:
             return batch.requests
         execution = self._begin(participant, is_write=True)
@@ -354,8 +360,8 @@ class Leader:
         return others
 
     def needs_checks(self, participant: Participant) -> bool:
-        """Whether each command must be checked by itself: because writes are refused, sizes are measured, or misses are
-        announced."""
+        """Whether requests must run one by one instead of in a shared transaction: because writes are being refused,
+        their sizes are measured, or key misses cause notifications."""
         return (
             self.conditions.leader_refusal(participant.space) is not None
             or self.conditions.notes_misses
@@ -363,7 +369,8 @@ class Leader:
         )
 
     def _submit(self, batch: Batch, requests: list[Request]) -> None:
-        """Hands each request to the participant, which runs it when it has its locks."""
+        """Queues each request at the shard as a transaction of its own, which runs when it has locked its keys. This is
+        the slow way, for requests that cannot run at once with their batch."""
         for each in requests:
             ticket, part, program = batch.ticket(each), each.part, None
             if part is not None and part.operation == AWAIT_TRIES:
@@ -381,8 +388,8 @@ class Leader:
                 self.shards.turn_away(ticket)
 
     def _takes_guest(self, batch: Batch, request: Request) -> bool:
-        """Accepts a request that has to borrow keys. Returns False if the shard is not led here, or has answered the
-        request before."""
+        """Accepts a request, such as a script, that is to run at this leader on keys borrowed from other shards.
+        Returns False if the shard is not led here, or has answered the request before."""
         participant = self.shards.leading(batch.shard)
         if participant is None or participant.in_place.has_answered(batch.incarnation, request.id, request.sequence):
             return False
@@ -439,10 +446,10 @@ class Leader:
         return request.stop == Stop.DECLINED and self.node.now() - self.shards.turn_began > limits.PIPELINE_SECONDS_MAX
 
     def _admit(self, participant: Participant, batch: Batch) -> list[Request]:
-        """Returns the requests that may run now. A late duplicate of a request is dropped.
+        """Returns the requests of a batch that may run now. A late duplicate of a request is dropped.
 
-        With the setting `execution: synchronous`, keys stay locked until their writes are committed. A request on such
-        a key is queued for the lock.
+        By default, no key stays locked after a write. With the setting `execution: synchronous`, it does until the
+        write is committed, and a request on such a key is queued for the lock.
         """
         in_place, requests = participant.in_place, batch.requests
         while participant.is_synchronous:  # those that queue for locks may stand in the way of further ones
@@ -502,7 +509,8 @@ class Leader:
             Batch(self, waiter.node, waiter.origin[0], batch.shard, [served]).wait_at(gate, ts)
 
     def _needs_no_log(self, participant: Participant, notices: list[tuple[int, bytes, bytes, int]]) -> bool:
-        """Returns whether these are messages that only this node's clients can get, behind this shard's own writes."""
+        """Returns whether a transaction without writes can skip the log: it has only published pub/sub messages, no
+        replica or change feed reads the log, and no lock or cross-shard work could affect their order."""
         if self.node.is_replicated or participant.space.config.is_followed:
             return False
         for notice in notices:
@@ -511,7 +519,8 @@ class Leader:
         return not participant.pending.has_bound and len(participant.order.places) == 0 and participant.locks.is_empty()
 
     def _publish(self, execution: Execution, batch: Batch) -> Gate | None:
-        """Hands messages to the stream, behind the shard's pending writes. Returns the gate of the last of those.
+        """Delivers pub/sub messages without logging them, once the shard's pending writes are final. Returns the gate
+        of the last such write, or None if there is none.
 
         If that gate is void, the messages are dropped with it, and the retry publishes them.
         """
@@ -543,7 +552,7 @@ class Leader:
         return in_place.commit(names, None, _logged(batch) if may_retry else None, len(requests))
 
     def turn_away(self, gates: list[Gate]) -> None:
-        """Returns the requests at these void gates to their nodes for a retry."""
+        """Has the clients' nodes retry the requests that wait at these gates, which a rollback has made void."""
         for gate in gates:
             waiters, gate.waiters = gate.waiters, []
             for waiter in waiters:
@@ -569,8 +578,8 @@ class Leader:
         return waiters
 
     def _park(self, participant: Participant, batch: Batch, request: Request) -> None:
-        """Keeps a blocked request at this leader until its keys change. A tracking client is left out, because its node
-        has to note each read."""
+        """Keeps a blocked request, such as a BLPOP, at this leader, which runs it again when its keys change. That of a
+        client with CLIENT TRACKING is not kept, because the client's node has to note each read."""
         blocked = request.blocked_on
         if blocked is None or request.path == SIGNED:
             return
@@ -627,7 +636,8 @@ class Leader:
         return sum([count for node, count in counts if node != self.shards.node])
 
     def has_ready(self) -> bool:
-        """Whether `serve_waiters` has something to do."""
+        """Whether any blocked client, such as one in BLPOP, needs attention from `serve_waiters`, as after a change of
+        its keys."""
         return len(self.waiters) > 0 and any(waiters.has_work() for waiters in self.waiters.values())
 
     def serve_waiters(self) -> None:
@@ -651,8 +661,8 @@ class Leader:
         waiters.follow_ended(execution.tries or [])
 
     def tick(self) -> None:
-        """Drops the queues of blocked clients that are empty or whose leadership has ended, and times out woken
-        clients' tries."""
+        """Drops the queues of blocked clients that are empty or whose leadership has ended. Also stops waiting for
+        clients that were woken to retry their commands, but have not done so in time."""
         for shard, waiters in list(self.waiters.items()):
             replica = self.shards.replicas.get(ShardId(shard))
             if replica is None or replica.participant is not waiters.participant or not waiters.by_origin:
@@ -664,13 +674,14 @@ class Leader:
 
 
 def _order(group: tuple[bool, frozenset[int], int]) -> tuple[bool, int]:
-    """Sorts reads before writes, and groups that wait for fewer shards first, because later groups inherit the waits of
-    earlier ones."""
+    """The sort key for the transactions of a batch: reads before writes, and then those that wait for fewer other
+    shards first, because a later transaction may inherit the waits of an earlier one."""
     return group[0], len(group[1])
 
 
 def _is_apart(participant: Participant, batch: Batch, request: Request) -> bool:
-    """Whether a request cannot share the batch's transaction, and has to wait in the participant's queue."""
+    """Whether a request needs a transaction of its own instead of its batch's: for example because it is an internal
+    operation, a retry that may have run already, or on a locked key."""
     in_place = participant.in_place
     if request.path > SIGNED or request.part is not None:
         return True
@@ -681,14 +692,15 @@ def _is_apart(participant: Participant, batch: Batch, request: Request) -> bool:
 
 
 def _hand_back(batch: Batch) -> None:
-    """Answers that nothing has run, so the requests are routed again."""
+    """Answers that none of a batch's requests has run, so that their node routes them again."""
     for request in batch.requests:
         request.set_result(b"", 0, NO_NANOS, NO_STOP)
     batch.wait_at(None, 0)
 
 
 def _must_log(execution: Execution, batch: Batch) -> bool:
-    """Whether a transaction without effects needs a record (`InPlace.must_log`)."""
+    """Whether a transaction that has only read still needs a log record: a request has read several keys, and has seen
+    pending work that depends on other shards (`InPlace.must_log`)."""
     in_place, unnamed = execution.leader().in_place, execution.unnamed or []
     return any(in_place.must_log(request.names() + unnamed) for request in batch.requests)
 
