@@ -61,7 +61,8 @@ _OK: Final = OK.encoded
 _QUEUED: Final = QUEUED.encoded
 _NOBODY: Final = AwaitedKeys()
 _NEEDS_MORE: Final = SCRIPT | SELECT | BETWEEN | WATCH | UNWATCH | GUARD | OPEN | OTHER
-"""Commands of these kinds need more than a call of their handler (`_call_rare`)."""
+"""Commands of these kinds, such as scripts, SELECT and WATCH, need more than a call of their handler, and so go through
+the slower `_call_rare`."""
 
 
 def _nanoseconds() -> int:
@@ -82,8 +83,10 @@ class Execution:
     ) -> None:
         """
         Args:
-            participant: the leader that checks watches and knows the waiting clients; None if that is the caller's job.
-            is_shared: whether it is a batch, in which a script must not keep the other clients waiting.
+            participant: the shard's leader, which checks WATCH and knows the blocked clients; None if that is the
+                caller's job.
+            is_shared: whether several clients' requests may share the transaction, so that a script must not run for
+                long.
         """
         self.handlers = handlers
         self.access = access
@@ -91,31 +94,36 @@ class Execution:
         self.is_write = is_write
         self.is_shared = is_shared
         self.is_bounded = participant is not None
-        """Whether a step is declined if it touches a key that is locked, or in another shard."""
+        """Whether the commands run at a shard's leader. A command or MULTI block is then rolled back, to run another
+        way, if it touches an undeclared key that is locked or in another shard."""
         self.follows_others = False
-        """Whether earlier requests have changed the fetched values that this one runs on."""
+        """Whether earlier requests of the same group commit have changed the fetched values on which this request
+        runs."""
         self.refusal: str | None = None
-        """The error that writes get, for example because the leader's disk is full; None if writes are allowed, and in
-        a batch."""
+        """The error that write commands get, for example because the leader's disk is full; None if writes are allowed.
+        A batch never has one, because requests run one by one while writes are refused."""
         self.awaited = _NOBODY if participant is None else participant.awaited
         self.waiters: Waiters | None = None
         """The blocked clients that this transaction may serve; None if it cannot answer other clients."""
         self.awaited_shards: frozenset[int] | None = NO_SHARDS
-        """The other shards that all clients of this transaction wait for anyway; None if it has a single client
-        (`Bounds`)."""
+        """The other shards for which all replies of this transaction wait anyway. A script must not add to them through
+        an undeclared key, because that would delay the other clients (`Bounds`). None if there is a single client."""
         self.unnamed: list[Name] | None = None
         """The keys that the transaction has touched although no request names them."""
         self.served: list[Waiter] | None = None
         """The blocked clients that this transaction has served. Their requests hold the results."""
         self.tries: list[Try] | None = None
-        """These gates open when the clients that this transaction has woken have tried their commands."""
+        """One gate for each blocked client that this transaction has woken but could not serve itself. It opens when
+        that client has retried its command, and those that waited behind it have been served."""
         self.watching: Watching | None = None
         self._reply_bytes = 0
         self._total_bytes_max: int = limits.REPLY_BYTES_MAX
         self._bytes_max = LOGGED_BYTES_MAX if is_write else self._total_bytes_max
-        """A request stops between two steps when its replies exceed this many bytes."""
+        """A request stops after a command or MULTI block when its replies exceed this many bytes. The rest of its
+        pipeline becomes a new request."""
         self._is_rare = False
-        """Whether every command of the present request needs `Handlers.run`."""
+        """Whether every command of the present request has to take the slower `_call_rare`, as under CLIENT NO-TOUCH or
+        with a SELECT in the request."""
         self._bounds: Bounds | None = None
         self._noted_count = 0
         """How many of the transaction's effects have been checked for keys on which clients are blocked."""
@@ -124,7 +132,8 @@ class Execution:
         self._deadline = self._clock + int(limits.SECONDS_MAX * 1e9)
 
     def limit(self, seconds: float, reply_bytes: int = -1) -> None:
-        """Sets the time, and optionally the bytes of replies, after which a request stops between two steps."""
+        """Sets the time, and optionally the bytes of replies, after which a request stops at the end of a command or
+        MULTI block."""
         self._deadline = self._clock + int(seconds * 1e9)
         self._bytes_max = self._bytes_max if reply_bytes < 0 else reply_bytes
 
@@ -134,7 +143,8 @@ class Execution:
         return self._reply_bytes > self._total_bytes_max or self._clock > self._deadline
 
     def locked(self) -> list[Name]:
-        """Returns the undeclared key whose lock has stopped a step, if there is one."""
+        """Returns the key, if any, that a command such as a script has touched without declaring it, and could not use
+        because it is locked."""
         return [] if self._bounds is None else self._bounds.locked
 
     def leader(self) -> Participant:
@@ -143,7 +153,8 @@ class Execution:
         return self.participant
 
     def run(self, request: Request) -> None:
-        """Runs a request's steps until one cannot run or a limit is reached, and stores the replies in the request."""
+        """Runs a request's commands and MULTI blocks until one cannot run or a limit is reached, and stores the replies
+        in the request."""
         nanos, refusal, began = self._begin(request), self.refusal, self._clock
         replies, others = b"", None
         at = size = 0
@@ -178,12 +189,12 @@ class Execution:
             self.handlers.conditions.reply_limit.note(request)
 
     def run_all(self, request: Request, part: RunPart, *, is_decided: bool) -> list[bytes]:
-        """Runs a shard's commands of a transaction over several, and returns their replies.
+        """Runs this shard's commands of a cross-shard transaction, and returns their replies.
 
         Args:
-            part: the operation that the request is from.
-            is_decided: whether other shards commit in any case. Then a defect fails its command alone, as any error
-                does inside MULTI; otherwise it is raised.
+            part: the coordinator's message from which the request was decoded, with the limits on its replies.
+            is_decided: whether the other shards commit in any case. Then an internal error fails only its command, as
+                any error does inside MULTI; otherwise it is raised.
         """
         nanos, replies, size, notices = self._begin(request), list[bytes](), 0, self.access.notices
         least, positions, began = part.least, part.positions, self._clock
@@ -210,7 +221,8 @@ class Execution:
         return replies
 
     def _call_decided(self, request: Request, at: int, nanos: list[int], room: int) -> bytes | None:
-        """Runs a command that fails alone. Once its client has used up its `room`, only short replies pass."""
+        """Runs a command of a cross-shard transaction that can no longer be aborted, so a failure rolls back only this
+        command. `room` is the bytes of replies left to its client; below 0, a long reply becomes an error."""
         access = self.access
         effect_count, undo_count, notice_count = len(access.effects), len(access.undo), len(access.notices)
         error = INTERNAL_ERROR
@@ -251,8 +263,8 @@ class Execution:
         return nanos
 
     def _stop(self, request: Request, at: int, nanos: list[int]) -> None:
-        """Records why a request stops at a step that has not run. A blocking command waits only if it is the request's
-        first."""
+        """Records in a request why its command or MULTI block at `at` has not run: it blocks, or has to run another
+        way. A blocking command waits only if it is the request's first."""
         if self.watching is not None:
             self.watching.restore(request, at)
         block, self._block = self._block, None
@@ -266,7 +278,8 @@ class Execution:
             request.block_on(Blocked(list(block.keys), block.timeout_ms, on_timeout, block.argv, block.again_ms))
 
     def _step(self, request: Request, at: int, nanos: list[int], *, may_wait: bool) -> bytes | None:
-        """Runs the step that begins at position `at`, and returns its replies; None if it blocks or cannot run here.
+        """Runs the command or whole MULTI block at position `at`, and returns its replies; None if it blocks or cannot
+        run here. If it raises, only its own effects are rolled back.
 
         Args:
             may_wait: whether a command that blocks keeps its effects: XREADGROUP creates the consumer.
@@ -310,8 +323,8 @@ class Execution:
         return self._fail_step(request, at, nanos, error, error_count)
 
     def _stream(self, request: Request, long: LongRange, nanos: list[int]) -> bytes:
-        """Returns a placeholder for a long range, which is sent later in pieces. The request stops behind it, so a
-        client has few such ranges."""
+        """Returns a placeholder for a long reply, such as that of a large LRANGE, which is sent later in pieces. The
+        request stops after this command, so that a client has few such replies at a time."""
         entry = self.handlers.views.add(long)
         request.own_notes().long_ranges.append(entry)
         reply = entry[1]
@@ -323,7 +336,8 @@ class Execution:
     def _fail_step(
         self, request: Request, at: int, nanos: list[int], error: ClientError | None, error_count: int
     ) -> bytes | None:
-        """Cleans up after a step that was rolled back. Returns its error replies, or None if it has no error."""
+        """Cleans up after a command or MULTI block that was rolled back. Returns its error replies, or None if it has
+        not failed, but has to wait or run another way."""
         notes = request.notes
         if notes is not None:
             del notes.errors[error_count:]
@@ -409,7 +423,8 @@ class Execution:
             scripting.request, access.rng = None, rng
 
     def _check_unnamed(self, request: Request, caller: Caller, route: Route, argv: list[bytes]) -> None:
-        """Raises ClientError if a command would read forbidden keys through an index as this transaction sees it."""
+        """Raises ClientError if a command would read keys through a search index that its user's ACL forbids. The
+        command does not name those keys, so they are checked here, against the index as this transaction sees it."""
         refusal = unnamed.refusal(caller.user, route.row, argv, self.access.space.catalog)
         if refusal is None:
             return
@@ -419,8 +434,8 @@ class Execution:
         raise refusal
 
     def _call_before(self, request: Request, at: int) -> None:
-        """Runs a block's commands on the connection or the server up to position `at`, unless the block may still be
-        refused."""
+        """Runs those commands of a MULTI block, up to position `at`, that concern the connection or the server instead
+        of keys. Does nothing while writes are refused, because the block may still be discarded."""
         before = request.before
         if before is not None and self.refusal is None:
             scripting = self.handlers.scripting
@@ -441,8 +456,8 @@ class Execution:
     # -- steps of several commands, and steps that may leave their keys
 
     def _multi(self, request: Request, at: int, nanos: list[int]) -> bytes | None:
-        """Runs a MULTI block and returns its replies. Raises ClientError if a write or a guard refuses it; `_step` then
-        rolls it back."""
+        """Runs a MULTI block and returns its replies. Raises ClientError if one of its writes is refused, or a
+        condition on the block, such as MAKO ONCE, refuses it. `_step` then rolls the block back."""
         end = request.step_end(at) - 1
         count = end - at - 1
         if self._is_rare:
@@ -486,7 +501,8 @@ class Execution:
             scripting.block, scripting.block_commands = [], []
 
     def _bounded(self, request: Request, first: int, end: int, nanos: list[int]) -> list[bytes] | None:
-        """Runs commands that may touch undeclared keys. Returns None if one such key is locked or in another shard."""
+        """Runs commands, such as scripts, that may touch keys which they have not declared. Returns their replies; None
+        if such a key is locked or in another shard, so that they have to run another way."""
         access, bounds = self.access, self._bounds
         if bounds is None:
             bounds = self._bounds = Bounds(self.handlers.scripting, self.leader(), access, is_shared=self.is_shared)
@@ -516,9 +532,11 @@ class Execution:
     # -- clients that wait
 
     def _serve_behind(self, request: Request, at: int) -> bool:
-        """Serves the clients that wait for what was just changed. Returns whether the request may go on.
+        """Serves the blocked clients, such as those in BLPOP, whose keys a request has just changed. Returns whether
+        the request may go on to its next command.
 
-        It must not get ahead of a client that could only be woken.
+        It may not if such a client cannot be served here and has to retry from its own node, because the request would
+        overtake it.
         """
         effects, awaited = self.access.effects, self.awaited
         awaited.note(effects[self._noted_count :])
@@ -536,7 +554,8 @@ class Execution:
         return not woken_for
 
     def serve_waiters(self) -> list[Name]:
-        """Serves the clients whose keys have changed. Returns the keys for which one was woken instead."""
+        """Runs the commands of the blocked clients whose keys have changed, within this transaction. Returns the keys
+        for which a client could not be served here, and was woken to retry from its own node."""
         waiters, awaited, tries, woken_for = self.waiters, self.awaited, self.tries or [], list[Name]()
         assert waiters is not None
         while awaited.ready:
@@ -551,7 +570,8 @@ class Execution:
         return woken_for
 
     def _try_parked(self, waiter: Waiter, request: Request) -> Stop:
-        """Runs a parked request. DECLINED: its node has to try it."""
+        """Runs the command of a blocked client again at this leader. Returns NONE if it is answered, BLOCKED if it goes
+        on waiting, and DECLINED if it cannot run here, so that the client's node has to retry it."""
         in_place, names = self.leader().in_place, request.names()
         if not in_place.is_free(names, is_exclusive=True):
             return Stop.DECLINED
