@@ -53,13 +53,14 @@ from resp.replies import Error
 READ_BYTES: Final = 64 * 1024
 """A turn reads at most this many bytes from one connection, so that no client starves the others."""
 VISIT_SECONDS: Final = 0.1
-"""Turns follow each other for this many seconds before trio may run its other tasks, such as the one that waits for
-signals."""
+"""The reactor runs turn after turn for this many seconds before it lets trio, the async library, run other tasks, such
+as the one that waits for signals."""
 LINGER_SECONDS: Final = 0.05
 """After a turn, the reactor waits on its own epoll for this many seconds before it yields to trio. A wait through trio
 costs some 30 µs, a fifth of a turn with 50 clients, and under load the next input is never far."""
 SHORT_LINGER_SECONDS: Final = 0.001
-"""Replaces `LINGER_SECONDS` while something is due soon, such as a delayed log entry or delayed frames."""
+"""The reactor waits on its epoll for only this many seconds, in place of `LINGER_SECONDS`, while something is due soon,
+such as a delayed log entry or delayed messages to other nodes."""
 CONGESTION_SLEEP_SECONDS: Final = 0.001
 """While the disk has to catch up, the reactor sleeps this long between two polls of the sockets."""
 REQUESTS_PER_LOOK: Final = 64
@@ -76,7 +77,8 @@ reads some."""
 UNAUTHENTICATED_BYTES_MAX: Final = 1024 * 1024
 """Until a client has logged in, this many bytes limit both its waiting input and its unsent replies."""
 REPLY_BYTES_MAX: Final = 8 * 1024 * 1024
-"""A client's commands run in portions whose replies are likely to be shorter than this."""
+"""A client's waiting commands run in portions whose replies are likely to be shorter than this many bytes, judging by
+its earlier replies."""
 EVENTS_MAX: Final = 1024
 """A turn handles at most this many epoll events. Each poll allocates room for its events, so a small limit is
 cheaper."""
@@ -135,25 +137,29 @@ class Reactor:
         """All sessions with an open socket, by file descriptor."""
         self.flush_queue: list[Connection] = []
         self._deferred: set[Session] = set()
-        """The backlogs of these sessions continue in the next turn."""
+        """The sessions whose remaining input is parsed in the next turn, because they have had their share of this
+        one."""
         self._watched_sessions: list[Session] = []
-        """These sessions have sent something since the last `check_clients`, or their connections are not settled."""
+        """The sessions that the next `check_clients` looks at: they have sent something since the last check, or still
+        have input, replies or a close under way. Idle connections thus cost the check nothing."""
         self._active_since = 0.0
-        """No client that may time out has been idle since an earlier time."""
+        """A lower bound on the last activity of every client that may be closed for idleness. The search for idle
+        clients is skipped until this time is `timeout` seconds ago."""
         self.visit_seconds: float = VISIT_SECONDS
         """How long turns follow each other without yielding to trio. With 0, every wait goes through trio."""
         self._jobs = node.jobs
         self._ready_jobs = node.jobs.ready
         self._has_input = False
-        """Whether a client or a peer has sent anything since the last slice of the jobs."""
+        """Whether a client or another node has sent anything since the background jobs last ran. If not, they need not
+        pause between their time slices."""
         self._turn_seconds = 0.0
         self._turn_number = 0
         self.turns = Histogram()
         """The durations of the turns that had input, without the background jobs that ran after them."""
         self._watched: dict[int, Callable[[int], None]] = {}
         self._of_peers: set[int] = set()
-        """The watched descriptors that have turned out not to be listeners for clients, such as connections to other
-        nodes. Their later events skip that check."""
+        """The watched descriptors that are known not to be listeners for clients, such as connections to other nodes.
+        Their events skip the check for a listener, whose handler would need a guard against exceptions."""
         self._before_output: Callable[[Session], None] | None = None
         self.doors = Doors(self, config, stats, dispatcher.acl)
 
@@ -224,7 +230,8 @@ class Reactor:
         return min(SHORT_LINGER_SECONDS if is_short else longest, seconds_left)
 
     def turn(self, linger_seconds: float = 0) -> bool:
-        """Runs one turn, and then a slice of the jobs if one is due. Returns whether there is or was any work."""
+        """Runs one turn of the event loop, and then a time slice of the background jobs if one is due. Waits up to
+        `linger_seconds` for input. Returns whether there is or was any work."""
         has_work = bool(self.clients.resumed or self.clients.deferred)
         if len(self._ready_jobs) > 0:
             linger_seconds = min(linger_seconds, self._pause_seconds())
@@ -384,7 +391,8 @@ class Reactor:
             self._apply_back_pressure(session)
 
     def _run_portion(self, session: Session) -> bool:
-        """Hands the next commands to the dispatcher. Returns False if none can run in this turn."""
+        """Hands the next portion of a session's waiting commands to the dispatcher. Returns False if none can run in
+        this turn."""
         connection = session.connection
         backlog = connection.backlog
         if connection.pending_bytes() > _output_bytes_max(session):
@@ -420,7 +428,8 @@ class Reactor:
         self.clients.resume(session)
 
     def _apply_back_pressure(self, session: Session) -> None:
-        """Stops or resumes reading. A blocked client is closed at its limit instead, as in Redis."""
+        """Stops reading a client's socket while too much of its input waits, and resumes afterwards. A blocked client
+        is closed at `client-query-buffer-limit` instead, as in Redis."""
         connection = session.connection
         is_ahead = connection.backlog.unparsed_bytes > self._input_bytes_max(session)
         if is_ahead and session.authenticated and session.is_stalled() and not connection.is_full:
@@ -437,7 +446,7 @@ class Reactor:
         return self.clients.read_ahead_bytes or WINDOW_BYTES
 
     def take_over(self, session: Session, data: bytes) -> None:
-        """Gives a new session the input that was read before it began."""
+        """Gives a new session the bytes that its client sent earlier, while the node was still loading its data."""
         session.connection.backlog.receive(data)
         self.clients.resume(session)
 
@@ -547,7 +556,8 @@ class Reactor:
         self.stats.output_bytes += sent_bytes
 
     def _follow_flush(self, session: Session) -> None:
-        """Goes on with a handshake or a close, and enforces the limits on the replies that the socket has not taken."""
+        """After a send to a client, continues its connection's handshake or close, if one is under way. Also enforces
+        the limits on the replies that the socket has not taken."""
         connection = session.connection
         if not connection.is_watched:
             self._watch_session(session)
@@ -562,7 +572,8 @@ class Reactor:
             self.clients.resume(session)
 
     def _drain(self, session: Session) -> bool:
-        """Takes the next steps of a close (`ClientTable.close`). Returns whether the socket is closed."""
+        """Continues the orderly close of a connection (`ClientTable.close`), which waits for its request to end and its
+        last replies to be delivered. Returns whether the socket is closed now."""
         connection = session.connection
         connection.discard_paused_input()
         if session.wait.reason is not None:
@@ -639,20 +650,21 @@ class Reactor:
         return not all(leaders.answers(shard) for shard in leaders.groups)
 
     def _check_overdue_input(self, session: Session) -> None:
-        """Stops failing a client's commands at once after a timeout, when its pipeline or the outage is over."""
+        """After a request has timed out, the commands pipelined behind it fail at once instead of each waiting again.
+        This ends that state when the client's pipeline or the outage is over."""
         connection = session.connection
         is_quiet = not connection.backlog and self.clock.steady - connection.last_active > PATIENCE_SECONDS
         if is_quiet or not (len(session.unfenced) > 0 or self._lacks_leader()):
             session.end_overdue_input()
 
     def _drop_if_abandoned(self, session: Session) -> None:
-        """Drops a closed client's commands that wait for the metadata leader, because it may have sent them again
-        (`in_flight`)."""
+        """Drops the commands of a client that has closed its connection while they wait for the leader of the metadata
+        group, which replicates users and settings. The client may have sent them again elsewhere (`in_flight`)."""
         if self.clock.steady - session.connection.last_active > PATIENCE_SECONDS:
             self._end_with(session, timeout_error(may_have_effect=False))
 
     def update_events(self, connection: Connection, events: int = -1) -> None:
-        """Tells the reactor's epoll whether a connection waits to read, to write, or both. By default, that follows
+        """Tells epoll whether to report a connection's socket as readable, writable, or both. By default, that follows
         from the connection's state (`Connection.update_events`)."""
         if connection.phase is Phase.CLOSED or connection.peer is Peer.GONE:
             return  # its descriptor may be another connection's by now
