@@ -41,11 +41,11 @@ _WITHOUT_KEYS: Final = KEYLESS | SELECT | BETWEEN | UNWATCH | MULTI | EXEC
 _NOT_IN_BLOCKS: Final = MULTI | WATCH | UNWATCH | SELECT | BETWEEN
 _ASIDES: Final = frozenset(("CLIENT|REPLY", "CLIENT|CACHING"))
 _TAKE: Final = 0
-"""`Cutter._choose` returns this if the command joins the request."""
+"""`Cutter._choose` returns this if the client's next command can be added to the request that is being built."""
 _SET_ASIDE: Final = 1
 _STOP: Final = 2
-"""`Cutter._choose` returns this if the request has to end before the command. For a command inside MULTI, the request
-ends before the whole block."""
+"""`Cutter._choose` returns this if the client's next command cannot be added to the request that is being built, so the
+request ends before it. For a command inside MULTI, the request ends before the whole block."""
 
 
 class Cutter:
@@ -59,7 +59,7 @@ class Cutter:
         self.conditions = conditions
 
     def cut(self, session: Session, commands: list[list[bytes]], first: int) -> int:
-        """Makes the session's next request of the commands from `first` on. Returns how many commands it has used.
+        """Joins a client's commands from index `first` on into its next request. Returns how many it has used.
 
         It returns 0 if the first command needs the checks of `Dispatcher.process`.
         """
@@ -77,8 +77,9 @@ class Cutter:
         return used
 
     def _scan(self, session: Session, commands: list[list[bytes]], first: int) -> tuple[list[Route], Asides | None]:
-        """Returns the routes of as many commands and whole MULTI blocks as fit into one request. Also returns the
-        commands, such as CLIENT REPLY, that are set aside until the request is answered."""
+        """Returns the command table's entries (routes) for as many commands and whole MULTI blocks as fit into one
+        request. Also returns the commands among them, such as CLIENT REPLY, that are not sent to a leader, but run on
+        this node when the request is answered."""
         direct, routes = self.routes.direct, list[Route]()
         end = min(len(commands), first + COMMANDS_MAX)
         is_special, is_lone = session.is_special or self.conditions.is_special, end - first == 1
@@ -111,8 +112,8 @@ class Cutter:
     def _choose(
         self, session: Session, before: list[Route], route: Route, argv: list[bytes], is_in_block: bool, is_lone: bool
     ) -> int:
-        """Decides whether a command joins the request, is set aside, or ends it. `is_lone` means that it arrived by
-        itself."""
+        """Decides whether a command joins the request that is being built, ends it, or is kept on this node until the
+        request is answered, as CLIENT REPLY is. `is_lone` means that the command is not part of a pipeline."""
         kind = route.kind
         if kind == OTHER and not is_in_block and self._is_aside(session, route, argv):
             return _SET_ASIDE
@@ -132,8 +133,9 @@ class Cutter:
         return route.name in _ASIDES and self._is_permitted(session, route, argv)
 
     def _is_at_block(self, session: Session, commands: list[list[bytes]], at: int) -> bool:
-        """Whether a WATCH directly precedes MULTI, and may be set aside. That of a READONLY or tracking client has to
-        run."""
+        """Whether a WATCH directly precedes MULTI, so that it need not be sent to a leader: it takes effect together
+        with the block, and no key can change in between. With a single shard, and for a READONLY or CLIENT TRACKING
+        client, the WATCH runs as usual."""
         if self.slots.table.sole_shard or at + 1 == len(commands) or session.reads_here or session.tracking is not None:
             return False
         following = self.routes.direct.get(commands[at + 1][0]) or self.routes.find_valid(commands[at + 1])
@@ -160,7 +162,8 @@ class Cutter:
         return kind != SELECT or _database_of(route, argv) >= 0
 
     def _is_refused(self, session: Session, route: Route, argv: list[bytes], *, is_in_block: bool) -> bool:
-        """Whether the dispatcher may refuse a command for lack of memory, disk or replicas, or hold it."""
+        """Whether a command might be refused or held, as for lack of memory, disk or replicas. It then cannot join a
+        request, and goes through the dispatcher's full checks."""
         if self.conditions.holds_writes and adds_data(route):
             return True
         if self.conditions.role_refusal(session, route) is not None:
@@ -199,7 +202,9 @@ def _with_aside(asides: Asides | None, at: int, route: Route, argv: list[bytes])
 def _set_aside(
     session: Session, asides: Asides, commands: list[list[bytes]], first: int, count: int
 ) -> tuple[list[list[bytes]], int]:
-    """Stores the commands that were set aside in the request. Returns the other commands, and the number of all."""
+    """Takes the commands that this node runs when the request is answered, such as CLIENT REPLY, out of the commands
+    for the leader, and stores them in the request. Returns the remaining commands, and the number of both kinds
+    together."""
     session.request.set_aside(asides, count)
     taken, position = list[list[bytes]](), first
     for at in range(count):
