@@ -42,7 +42,8 @@ from resp.replies import QUEUED
 
 _NOT_QUEUED = frozenset(("EXEC", "DISCARD", "MULTI", "WATCH", "QUIT", "RESET"))
 _LEAVE_SHARDS_ALONE = frozenset(("connection", "transactions", "pubsub"))
-"""Commands of these groups cannot give a consensus group any work. After any other, the node looks at all groups."""
+"""Commands of these Redis command groups cannot give any shard's log work when they run on this node. After any other
+such command, the node checks all shards for work at the end of the turn."""
 _SENTINEL_PORT: Final = Port.SENTINEL
 _FALL_BACK_ON_REPLICAS: Final = (b"ioredis", b"iovalkey")
 """The cluster clients of these libraries send all commands to replicas once their only master is lost."""
@@ -92,10 +93,12 @@ class Dispatcher:
         self.sentinel = sentinel
         self._authority = node.shards.authority
         self._has_started = False
-        """Whether the node has caught up with the metadata group since its start."""
+        """Whether the node has caught up with the cluster's replicated users and settings since its start. Until then,
+        each command is checked by itself."""
 
     def take(self, session: Session, commands: list[list[bytes]]) -> None:
-        """Processes a session's commands until one has to wait. The rest go to the connection's backlog."""
+        """Processes a session's commands until one has to wait, as for a leader's result. The rest stay queued at the
+        connection."""
         session.note_command(commands[-1])
         session.request.admit(self._authority.known)
         if not self._has_started:
@@ -116,7 +119,9 @@ class Dispatcher:
                 return
 
     def redirects_stray_write(self, session: Session, argv: list[bytes]) -> bool:
-        """Answers MOVED if a READONLY session's lone command shows that it has lost its master (docs/adr/0115)."""
+        """Answers MOVED to a single write on a READONLY connection of ioredis or iovalkey, shortly after a node was
+        lost. These clients fall back on replicas when they lose their master, and MOVED makes them look it up again
+        (docs/adr/0115). Returns whether it has answered."""
         transport = self.node.transport
         if transport is None or self.node.now() - transport.lost_at > _STRAY_SECONDS or session.was_redirected:
             return False
@@ -136,13 +141,14 @@ class Dispatcher:
         return error is not None
 
     def _is_stepwise(self) -> bool:
-        """Whether commands must be checked one by one: during a long script or a pause, or while their sizes are
-        measured."""
+        """Whether commands must be checked one by one, instead of being joined into one request: during a long script
+        or a CLIENT PAUSE, or while their sizes are measured."""
         conditions = self.conditions
         return conditions.is_busy or conditions.is_paused() or conditions.oversize.is_measured()
 
     def process(self, session: Session, argv: list[bytes]) -> None:
-        """Checks a command for each possible refusal, in Redis's order. Then queues it, holds it or runs it."""
+        """Checks a command for each possible refusal, in Redis's order. Then queues it for EXEC, holds it, as during
+        CLIENT PAUSE, or runs it."""
         session.note_command(argv)
         if session.port is _SENTINEL_PORT:
             self._process_as_sentinel(session, argv)
@@ -212,8 +218,9 @@ class Dispatcher:
         _end_command(session, route)
 
     def _may_be_repeat(self, session: Session, route: Route, argv: list[bytes], refusal: ClientError) -> bool:
-        """Delays the refusal of a queued command if its block may repeat one that MAKO ONCE has stored. Returns whether
-        it did."""
+        """Delays the refusal of a command inside MULTI, as for lack of memory, if the block may be a retry. A block
+        with MAKO ONCE that has run before must get its stored reply instead of an error. Returns whether the refusal
+        was delayed."""
         if session.multi is None or session.multi.has_failed:
             return False
         if session.multi.refusal is not None and refusal.text.startswith(NO_ROOM):
@@ -272,13 +279,14 @@ class Dispatcher:
         return None
 
     def _allows_protected(self, session: Session, route: Route) -> bool:
-        """Whether `enable-debug-command` or `enable-module-command` lets this client have such a command."""
+        """Whether the setting `enable-debug-command` or `enable-module-command` lets this client run DEBUG or MODULE.
+        The value `local` allows it only on local connections."""
         allowed = self.config.table[f"enable-{route.name.split('|')[0].lower()}-command"]
         return allowed == "yes" or (allowed == "local" and is_local(session.connection.sock))
 
     def _would_wait_again(self, session: Session, route: Route, argv: list[bytes]) -> bool:
-        """Returns whether a command behind a timed-out request would wait for the same outage, or for a silent
-        leader."""
+        """Returns whether a command that was pipelined behind a timed-out request would wait for the same outage, or
+        for a leader that does not respond. It then fails at once, instead of after a timeout of its own."""
         if self.recovery.holds(session, route) or self.admission.holds(session, route, argv):
             return True
         if not self.conditions.is_paused() and self.pause.holds(session, route, argv):
@@ -297,7 +305,8 @@ class Dispatcher:
         session.answer(QUEUED)
 
     def call(self, session: Session, route: Route, argv: list[bytes]) -> None:
-        """Routes an admitted command, or runs it on this node and answers it. Also feeds MONITOR and the statistics."""
+        """Takes a command that has passed all checks, and either routes it to the shards, or runs it on this node and
+        answers it. Also feeds MONITOR and the statistics."""
         if is_routed(route, self.node):
             self._route(session, route, argv)
             return
