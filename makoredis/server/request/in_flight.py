@@ -40,9 +40,10 @@ from resp.encode import encode
 from resp.replies import Error
 
 SWEEP_SECONDS: Final = 1.0
-"""While no leader changes, the requests in flight are checked once in this many seconds."""
+"""While no leader changes, all requests in flight are checked for a needed retry only once in this many seconds."""
 PATIENCE_SECONDS: Final = 0.25
-"""A closed connection's request waits this long for a leader before it is dropped. A leadership transfer takes less."""
+"""If a client has closed its connection, its request waits this many seconds for a leader before it is dropped. A
+planned leadership transfer takes less, and so drops nothing."""
 
 
 class Requests:
@@ -70,13 +71,14 @@ class Requests:
         self.stalls = StallLog(node.shards)
         self._leaders_version = -1
         self.parked_elsewhere: set[int] = set()
-        """The sessions whose requests wait for keys at another node, by id."""
+        """The ids of the sessions whose commands, such as BLPOP, are blocked at a leader on another node."""
         self._stalled: list[Session] = []
-        """The next tick retries the requests of these sessions."""
+        """The sessions whose requests no leader has at present. The next tick retries them."""
         self._leaderless: set[int] = set()
         """The shards without a leader for which requests wait. Those requests are not checked until there is one."""
         self._leaderships: dict[int, tuple[int, int]] = {}
-        """By shard, the reachable leader and its term at the last tick that had a request to look at."""
+        """By shard, its reachable leader and that leader's term, as of the last tick at which requests were waiting. A
+        change makes the tick check all requests."""
         self._shard_set_version = -1
         self._sweep_at = 0.0
         self.configure()
@@ -126,19 +128,22 @@ class Requests:
         self.queue(session, session.request.shard)
 
     def stall(self, session: Session) -> None:
-        """Sets aside a request that no leader has, until the next tick or a change of leaders retries it."""
+        """Keeps a request that could not be sent, or that its leader has refused, until the next tick or a change of
+        leaders retries it."""
         session.request.stall()
         self.waits.start_deadline(session)
         self._stalled.append(session)
 
     def turned_away(self, session: Session) -> None:
-        """Retries a request that its leader has refused: at once if this node has newer users and definitions by now,
-        else later."""
+        """Retries a request that its leader has refused. It is sent at once if this node has learned a newer version of
+        the users and settings since it was admitted, because the old one may have been the reason. Otherwise it waits
+        for the next tick."""
         self.stall(session)
         self._retry_if_renewed(session)
 
     def retry_outdated(self) -> None:
-        """Retries the requests that have waited for this node to learn of newer users and definitions."""
+        """Retries the waiting requests that were admitted under an older version of the users and settings than this
+        node has now, if they pass the checks again."""
         for session in self._stalled[:]:
             self._retry_if_renewed(session)
 
@@ -157,8 +162,9 @@ class Requests:
         *,
         follows_commit: bool = False,
     ) -> None:
-        """Sends an internal operation to one shard's leader, or to the metadata group's. `Errand` describes the other
-        arguments."""
+        """Sends an internal operation to the leader of one shard or of the metadata group, while the session waits.
+        `then` gets the reply, and `again` starts over if keys have moved. `follows_commit` means that the client's
+        command has already taken effect in part."""
         self.begin(session)
         session.request.set_errand(part, Errand(then, again, follows_commit=follows_commit))
         self.queue(session, shard)
@@ -183,7 +189,8 @@ class Requests:
             queued = others
 
     def _send(self, shard: ShardId, members: list[Session]) -> None:
-        """Sends the requests of these sessions to a shard's leader, or stalls them if it cannot be reached."""
+        """Sends the requests of these sessions to a shard's leader as one batch. If no leader can be reached, they wait
+        for a retry."""
         shards, requests, after_ts = self.shards, list[Request](), 0
         leader, term = shards.leaders.reachable(shard)
         for session in members:
@@ -220,11 +227,11 @@ class Requests:
             self._forward(NodeId(leader), shard, term, portion, after_ts, 0)
 
     def _withhold(self, session: Session, leader: int, term: int) -> list[Request]:
-        """Keeps a request from running, because its user may have lost the right to run it, or a pause holds it.
+        """Keeps a request from running, because its user may have lost the right to run it, or CLIENT PAUSE holds it.
         Returns what to send to the leader now, which may be nothing.
 
-        An earlier attempt may have run already. So the leader usually gets an *inquiry*, which runs no command and only
-        asks for that attempt's result. If there is no such result, the router refuses the commands, or holds them until
+        An earlier attempt may have run already. So the leader is usually sent only a question for that attempt's
+        result, which runs no command. If the leader has no result, the router refuses the commands, or holds them until
         the pause ends.
         """
         request = session.request
@@ -246,8 +253,9 @@ class Requests:
         return []
 
     def _to_forward(self, session: Session) -> Request:
-        """Returns what another node is sent for a request. If the request has to run here, its leader has moved since
-        it was routed. The new one then only reports the result of an earlier attempt, or has it routed again."""
+        """Returns what to send to a leader on another node: normally the request itself. A request that needs its
+        client's connection cannot run there, and gets here only if the leadership has moved since it was routed. That
+        leader is then just asked for the result of an earlier attempt. If it has none, the request is routed again."""
         request = session.request
         if request.part is not None or not needs_connection(self.leader.conditions, session, request.path):
             return request
@@ -307,8 +315,8 @@ class Requests:
         self.end(session)
 
     def drop_if_abandoned(self, session: Session) -> bool:
-        """Drops the request and the backlog of a client that has closed its side, if the request has waited too long.
-        Returns whether it did."""
+        """Drops the request and the further input of a client that has closed its side of the connection, if the
+        request has waited too long. The client may have sent it again elsewhere. Returns whether it was dropped."""
         if session.connection.peer is SENDING or session.wait.reason is not Wait.REPLY:
             return False
         if self.node.now() - session.wait.began <= PATIENCE_SECONDS:
@@ -334,11 +342,13 @@ class Requests:
                 self.drop_if_abandoned(session)
 
     def is_led(self, names: list[Name]) -> bool:
-        """Returns whether the leaders of some keys are heard. That is a hint, on which no deadline depends."""
+        """Returns whether the leaders of all these keys' shards are responding. That is only a hint, on which no
+        deadline depends."""
         return all(self.shards.leaders.answers(shard) for shard in shards_for(self.shards.slots, names))
 
     def _is_cut_off(self, session: Session) -> bool:
-        """Whether a request needs a leader that cannot be reached. One that is only silent may be running a script."""
+        """Whether a request needs a leader that cannot be reached. A leader that is connected but silent does not
+        count, because it may be running a long script."""
         slots, leaders = self.shards.slots, self.shards.leaders
         return not all(leaders.reachable(shard)[0] for shard in shards_for(slots, session.request.names()))
 
@@ -379,8 +389,8 @@ class Requests:
         return strays
 
     def _due_sessions(self) -> list[Session]:
-        """Returns the sessions to check in this tick: all if a leader has changed or a sweep is due, else those that
-        are stalled."""
+        """Returns the sessions whose requests this tick checks for a retry: all in flight if a leader has changed or
+        `SWEEP_SECONDS` have passed, and otherwise mainly those that no leader has."""
         now, shards, waits = self.node.now(), self.shards, self.waits
         stalled, self._stalled = self._stalled, []
         if len(waits.running) == 0 and waits.count(Wait.KEYS) == 0:
@@ -419,7 +429,8 @@ def _first_closing_step(request: Request) -> int | None:
 
 
 def _only_completes(request: ClientRequest) -> bool:
-    """Returns whether an operation needs no rights, because it only completes or reports what has been executed."""
+    """Returns whether an internal operation needs no check of the user's rights, because it only completes or reports a
+    command that has already run."""
     part, errand = request.part, request.errand
     if errand is not None and errand.follows_commit:
         return True
