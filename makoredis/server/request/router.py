@@ -91,14 +91,17 @@ class Router:
         self.homes = Homes(node, scheduler.home_last)
         self.facts = Facts(node, conditions, snapshot, self.homes)
         self.hold: Callable[[Session], bool] | None = None
-        """With cold values, returns whether a READONLY session has to wait for a disk read. `resume` ends that wait."""
+        """A hook for when values may be on disk only. It returns whether a READONLY session's request has to wait for a
+        disk read. `resume` ends that wait."""
         self._now = 0.0
-        """The clock reading that all replies of one pass share, or 0 between passes."""
+        """One reading of the clock that all replies share while a set of results is handed out, to save a reading for
+        each; 0 at other times."""
 
     # -- routing
 
     def start(self, session: Session, least: int = BATCH) -> None:
-        """Starts a session's request. `least` is the cheapest path that it may take (`paths`)."""
+        """Routes a session's request to where it runs. `least` rules out the cheaper ways to run it; by default, it may
+        simply join its leader's batch (`paths`)."""
         request = session.request
         request.limit_replies(session.reply_limit(self.conditions.reply_limit.step_bytes_max))
         self._begin(session, least)
@@ -133,10 +136,11 @@ class Router:
             (self._route if is_current else self._begin)(session, session.request.least)
 
     def _withhold(self, session: Session, again: Callable[[], None]) -> None:
-        """Holds or refuses a request that has not run, because its rights are unchecked or were withdrawn (`rechecks`).
+        """Holds or refuses a request that has not run, because users or settings have changed since it was admitted,
+        and it has not passed the new check (`rechecks`).
 
-        Only the cutter's commands return to the input. The dispatcher has used up CLIENT REPLY SKIP and CLIENT CACHING
-        for the others, and has shown them to MONITOR.
+        Commands that `Cutter` has joined return to the client's input, to be checked one by one. Others cannot: the
+        dispatcher has used up their CLIENT REPLY SKIP and CLIENT CACHING, and has shown them to MONITOR.
         """
         request = session.request
         if self.authority.is_behind():
@@ -154,8 +158,8 @@ class Router:
                 session.wait.job.on_pause()
 
     def _repeat_operation(self, session: Session, again: Callable[[], None]) -> None:
-        """Repeats an internal operation that a shard has refused because it was checked against outdated users or
-        definitions."""
+        """Repeats an internal operation that a shard has refused because this node had checked it against an outdated
+        version of the users, functions or settings. It is checked again first."""
         self.requests.begin(session)
         if self.requests.rechecks.renew(session):
             again()
@@ -163,7 +167,8 @@ class Router:
             self._withhold(session, partial(self._repeat_operation, session, again))
 
     def _route(self, session: Session, least: int) -> None:
-        """Shortens a request until one path can run all of it, and sends it on that path."""
+        """Chooses where a request runs, such as at one leader, across shards or on this node's replicas, and sends it
+        there. Commands at its end that cannot run the same way return to the client's input."""
         request = session.request
         path, shard, count = choose(session, least, self.facts)
         while count < len(request.routes):
@@ -204,7 +209,8 @@ class Router:
         *,
         is_read_only: bool,
     ) -> None:
-        """Runs internal operations on several shards as one transaction. `Errand` describes `then` and `again`."""
+        """Runs internal operations on several shards as one transaction, while the session waits. `then` gets the
+        result. `again` is called to start over, as when keys have moved to another shard."""
         self.requests.begin(session)
         if session.awaits_fence(parts):
             self.retry_later(session, again)
@@ -260,8 +266,8 @@ class Router:
             self.clients.reply(session, replies, self._now)
 
     def _run_asides(self, session: Session, asides: Asides) -> bytes:
-        """Runs the commands, such as CLIENT REPLY, that were taken out of a request because they concern only the
-        connection. Call it when the request is answered.
+        """Runs the commands of a pipeline that were not sent to a leader with the rest, such as CLIENT REPLY, which
+        concerns only the connection. Call it when the rest has been answered.
 
         Returns all replies in the order of the client's commands, without those that CLIENT REPLY has switched off.
         """
@@ -323,7 +329,8 @@ class Router:
             self.tracking.script_ended(session)
 
     def _start_again(self, session: Session) -> None:
-        """Routes a request of which nothing has run once more, on the path that its last try has shown it to need."""
+        """Routes a request again that came back without having run. The reason decides how it runs now, for example
+        across shards if its script has needed another shard's key."""
         request = session.request
         if session.closing_reason is not None:
             self.clients.end(session, session.closing_reason)
@@ -336,7 +343,8 @@ class Router:
         self._begin(session, least)
 
     def _watch_again(self, session: Session) -> None:
-        """Restarts a WATCH whose keys are now in different shards, so that it asks each shard (`transactions`)."""
+        """Restarts a WATCH whose keys have been moved apart since it was routed, so that it now asks each of their
+        shards (`transactions`)."""
         session.request.set_replies(b"", 0)
         if not session.request.hand_over():
             session.hand_back(0)
@@ -371,7 +379,8 @@ class Router:
             requests.flush()
 
     def _recall_closing(self) -> None:
-        """Ends the closing sessions whose transactions over several shards have not been decided."""
+        """Ends the sessions that are being closed and whose cross-shard transactions can still be aborted, so that
+        these take no effect after the close."""
         closing = self.clients.closing
         closing[:] = [each for each in closing if each.closed_reason is None]
         scheduled = [each for each in closing if each.request.state is State.SCHEDULED]
@@ -424,7 +433,8 @@ class Router:
         self._now = 0.0
 
     def batch_recorded(self, sender: NodeId, vote: BatchRecorded) -> None:
-        """Counts a node's vote on the fast path, and finishes the requests that now have enough votes."""
+        """Counts a replica's vote that it has recorded requests on the *fast path*, where they go to all replicas at
+        once to save a round trip. Finishes the requests that now have enough votes."""
         for at, id in enumerate(vote.sessions):
             session = self.requests.find(vote.incarnation, id, vote.sequences[at], 1)
             outcome = None if session is None else self.requests.fast_path.count(session, sender, vote, at)
@@ -500,8 +510,8 @@ class Router:
         self.requests.fail(session, UNKNOWN_OUTCOME if verdict is Verdict.UNKNOWN else not_done)
 
     def _renew(self, session: Session) -> None:
-        """Repeats a transaction that a shard has refused for outdated users or definitions, once this node has newer
-        ones."""
+        """Repeats a transaction that a shard has refused because this node had checked it against an outdated version
+        of the users, functions or settings. Waits until this node has a newer version."""
         errand = session.request.take_back()
         again: Callable[[], None] = partial(self._start_again, session)
         if errand is not None:
@@ -512,7 +522,8 @@ class Router:
             self.retry_later(session, again)
 
     def _send_on(self, session: Session, results: Mapping[int, bytes]) -> None:
-        """Updates the slot table from the shards' redirections, and routes the request again. Nothing of it has run."""
+        """Routes a request again whose keys have moved to another shard, after updating the slot table from the shards'
+        responses. Nothing of the request has run."""
         errand = session.request.take_back()
         session.request.note_redirection()
         for shard, moved in results.items():
