@@ -1,19 +1,18 @@
 """The client's node coordinates a cross-shard transaction: order first, then execute (docs/internals/protocol.md).
 
-All participants are asked at once. Each proposes a timestamp, and the largest is the transaction's. With it,
+Each shard that takes part, a *participant*, proposes a timestamp. All put the transaction into their queues at the
+largest proposal. When it reaches the front,
 
-* an *independent* transaction is committed. Each shard runs its part at its place, and sends the results;
-* any other locks and votes at its place, and is committed with all votes (speculative two-phase commit, Mako §4).
+* an *independent* transaction, which needs no votes, is already committed: each shard runs its part and sends results;
+* any other locks its keys and votes, and is committed with all votes (speculative two-phase commit, Mako §4).
 
-Two short ways save the round trip for the order while there is no contention: a transaction that locks *tries* to get
-its votes at once, and an independent one that only reads is answered at once if its keys are old (`Way`). A shard that
-cannot do so queues the transaction, and then all do.
+Without contention, two shortcuts save that round trip (`Way`): a transaction that locks asks for its votes at once, and
+an independent read of old keys is answered at once. If one shard has to queue it instead, all do.
 
-A *loan* is a transaction of a shard that is led here, its *home*. The other shards lock and vote without places, and
-the home runs it and decides in one step.
+In a *loan*, other shards lock keys and lend them to a shard led here, the *home*, which runs it and decides alone.
 
-The vector joins what the participants saw and, unless they only voted on a read, every participant's epoch at the
-timestamp. Nothing has been replicated up to here. The answer waits until
+The transaction's vector has the dependencies that the participants saw and, unless they only voted on a read, each
+participant's epoch at the timestamp. Nothing has been replicated so far. The reply waits until
 
 * writing: one participant has committed, or all have sent results, and the vector is satisfied. Satisfied means that
   every participant's `closed_ts` has passed the timestamp, so each has decided, and they decide alike;
@@ -58,12 +57,11 @@ from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.txn.watermark.vectors import Vector, WireVector, from_wire, join, join_into, to_wire
 
 AUTHORS_MAX: Final = 10_000
-"""The coordinator remembers the client's session for this many of the latest writing transactions."""
+"""The coordinator remembers which client made each of this many latest writes, for client-side caching."""
 
 
 class Coordinator:
-    """Drives the cross-shard transactions of one node. It does no I/O: `take_output` returns its messages and
-    verdicts."""
+    """Drives one node's cross-shard transactions. It does no I/O: `take_output` returns its messages and outcomes."""
 
     def __init__(
         self, node: int, incarnation: int, knowledge: Knowledge, give_up_after_us: int = GIVE_UP_AFTER_US
@@ -76,7 +74,8 @@ class Coordinator:
         self.ways = Ways()
         self.now_us = 0
         self.are_shards_near = False
-        """Whether watermarks arrive sooner from the leaders than through this node's replicas. The node sets this."""
+        """Whether watermarks arrive sooner from the leaders than through this node's replicas. Only then may a write to
+        all shards skip collecting its keys' dependencies (`Prepare.is_wide`). The node sets this."""
         self.begun = 0
         """The number of transactions that have begun."""
         self.attempts = 0
@@ -84,20 +83,20 @@ class Coordinator:
         self.conflicts = 0
         """The number of attempts that could not get their locks at once."""
         self.authors: OrderedDict[TransactionId, tuple[int, int]] = OrderedDict()
-        """The session and timestamp of the latest writes. Tickets are not kept, because they may hold whole batches."""
+        """The client and timestamp of each recent write, so that client-side caching knows who changed a key."""
         self.combined: TransactionId = (0, 0)
-        """The attempt whose `combine` was called last."""
+        """The id of the attempt whose `combine` callback, which turns votes into effects, was called last."""
         self.wanted: WireVector = []
-        """The dependencies that readers wait for before any commit names them. The node asks for these watermarks."""
+        """The watermarks that read-only transactions wait for while they hold locks. The node requests them."""
         self._combining: Attempt | None = None
-        """The attempt whose `combine` is running now, if any."""
+        """The attempt whose commit a callback is computing from the votes right now, as by running a script."""
         self._by_id: dict[TransactionId, Attempt] = {}
         self._epochs: dict[int, int] = {}
-        """The latest epoch by shard that a refusal has named."""
+        """By shard, the latest epoch that its leader has reported in a refusal. New attempts are addressed to it."""
         self._free_sessions: list[int] = []
         self._session_count = 0
         self._settled = -1
-        """`Knowledge.version` at the last call of `settle`."""
+        """The watermark tracker's change counter at the last `settle`, which does nothing until it has risen."""
         self._messages: list[tuple[int, FromCoordinator]] = []
         self._finished: list[Finished] = []
 
@@ -130,23 +129,24 @@ class Coordinator:
         set_version: int | None = None,
         authority: int | None = None,
     ) -> None:
-        """Starts a transaction with one part per shard. A `Finished` with this ticket follows in bounded time.
+        """Starts a transaction with one part per shard. In bounded time, `take_output` has its outcome under `ticket`.
 
         Args:
-            is_independent: see `Prepare`. Its parts have `names`.
-            is_tentative: whether it is declined if the first attempt fails, for whatever reason, or would wait for a
-                silent shard or a long-held lock: it is that of several clients, and only some may have to.
-            replaces: the attempt whose `combine` is running (`combined`), and will decline it; see `Prepare`.
+            is_independent: whether no part needs a vote or a value from another shard. Such parts have `names`.
+            is_tentative: whether it is given up (*declined*) if its first attempt fails, or would wait for a silent
+                shard or a long-held lock. That suits a group commit, in which only some clients may have to wait.
+            replaces: an attempt whose locks it takes over. That attempt's `combine` is running, and will abort it.
             is_large: whether it is known to be large (`Plan`), although its parts may be short.
             since_us: when its time limit began, if it has waited elsewhere; 0: now.
             author: the session of the one client that it stands for, if there is one (`authors`).
-            is_mixed: whether a tentative one is declined as soon as a response is late: some clients can do without.
+            is_mixed: whether a group commit is declined once a shard is late, as some clients do not need that shard.
             blocked: the shards at which it will probably wait for a lock. The others are asked after them.
             uses_time: whether its parts show the time, or set deadlines. Then they need its timestamp to run.
-            wants_exposed: see `Prepare`.
-            avoids_exposed: whether it is declined if it has such keys: only some of its clients use them.
-            set_version: that of the shard set from which the parts were chosen, if it may be outdated by now.
-            authority: see `Prepare`. None for the node's own work, whose attempts have the node's present version.
+            wants_exposed: whether the shards list its *exposed* keys: those whose pending work waits for a further
+                shard.
+            avoids_exposed: whether it is declined if it has exposed keys, because only some of its clients use them.
+            set_version: the version of the list of shards from which the parts were chosen, if it may be outdated.
+            authority: the version of users and definitions that admitted it. None for the node's own work: the latest.
         """
         plan = Plan(ticket, parts, is_read_only, combine)
         plan.is_independent, plan.is_tentative, plan.is_mixed = is_independent, is_tentative, is_mixed
@@ -165,12 +165,8 @@ class Coordinator:
     def borrow(
         self, ticket: Hashable, parts: Mapping[int, Part], home: tuple[int, int], conclude: Conclude, *, is_shared: bool
     ) -> None:
-        """Starts a loan: other shards lock keys and send them to a home on this node. `Finished` follows.
-
-        Args:
-            home: the shard that decides, and its epoch.
-            is_shared: whether it is for several requests. Then the votes list the exposed keys.
-        """
+        """Starts a *loan*: other shards lock keys and lend them to `home`, a (shard, epoch) led here, where `conclude`
+        runs the requests. With `is_shared`, for several requests, votes list the keys that wait for further shards."""
         plan = Plan(ticket, parts, False, None)
         plan.wants_exposed = is_shared
         plan.home, plan.conclude, plan.is_tentative, plan.set_version = home, conclude, True, self.knowledge.set_version
@@ -179,14 +175,14 @@ class Coordinator:
         self._start(self.ways.next(plan), list(parts) if len(parts) == 1 else [])
 
     def _take_session(self) -> int:
-        """Returns a free number under which shards log a transaction's results. They keep the last of each number."""
+        """Returns a free id under which the shards' deduplication tables will keep a transaction's results."""
         if len(self._free_sessions) > 0:
             return self._free_sessions.pop()
         self._session_count += 1
         return self._session_count
 
     def step(self, message: CoordinatorMessage) -> None:
-        """Handles a participant's response. Responses to earlier attempts are ignored."""
+        """Handles a shard leader's response. Responses to earlier attempts of the transaction are ignored."""
         shard = message.shard
         is_serving = type(message) is not Refused or message.reason != Refusal.NOT_SERVING
         self.liveness.hear(shard, self.now_us, is_serving=is_serving)
@@ -199,7 +195,7 @@ class Coordinator:
             self._messages.append((shard, Abort(message.id, 0)))
 
     def tick(self, now_us: int, pause_us: int = 0) -> None:
-        """Repeats messages, retries attempts and ends overdue ones. For `pause_us`, this node has not listened."""
+        """Resends, retries and times out attempts. `pause_us`, a stall of this node, is not held against any shard."""
         self.now_us = now_us
         self.liveness.forgive_pause(self._by_id.values(), now_us, pause_us)
         for attempt in list(self._by_id.values()):
@@ -225,7 +221,7 @@ class Coordinator:
                 self._retry_or_decline(attempt)
 
     def wait_for(self, shards: Collection[int]) -> None:
-        """Extends the attempts that wait for these shards, whose leaders are sending a long message."""
+        """Extends the timeouts of attempts that wait for these shards, whose leaders are sending a long message."""
         self.liveness.expect(shards, self.now_us)
         for attempt in self._by_id.values():
             if attempt.phase is not Phase.PAUSING and any(shard in shards for shard in attempt.missing()):
@@ -238,12 +234,13 @@ class Coordinator:
                 attempt.quiet_ticks = QUIET_TICKS
 
     def expect_recovery(self) -> None:
-        """Notes that a recovery may lose committed entries, so `Aborted` no longer proves that no shard has effects."""
+        """Notes that a forced recovery after a lost majority may lose committed entries. A write under way may then
+        survive on some shards only, so `Aborted` no longer proves that it has no effect."""
         for attempt in self._by_id.values():
             attempt.may_be_partial = attempt.may_have_written()
 
     def forget_authors(self, ts: int) -> None:
-        """Forgets the sessions of the transactions up to a timestamp."""
+        """Forgets which clients made the writes up to `ts`; client-side caching no longer needs to know."""
         while self.authors and next(iter(self.authors.values()))[1] <= ts:
             self.authors.popitem(last=False)
 
@@ -257,7 +254,7 @@ class Coordinator:
             attempt.plan.give_up_us += delay_us(attempt.plan)
 
     def decided_tickets(self) -> set[Hashable]:
-        """Returns the tickets of the unfinished transactions that may have written."""
+        """Returns the callers' ids (tickets) of the unfinished transactions that may already have written."""
         return {attempt.plan.ticket for attempt in self._by_id.values() if attempt.may_have_written()}
 
     def has_output(self) -> bool:
@@ -265,7 +262,8 @@ class Coordinator:
         return bool(self._messages or self._finished or self.wanted)
 
     def take_output(self) -> tuple[list[tuple[int, FromCoordinator]], list[Finished]]:
-        """Returns and clears the messages for the shards' leaders, and the verdicts. Read `wanted` before."""
+        """Returns and clears the messages for the shards' leaders, and the outcomes of finished transactions. It also
+        clears the list of watermarks to request, so read `wanted` first."""
         messages, self._messages = self._messages, []
         finished, self._finished = self._finished, []
         if self.wanted:
@@ -275,16 +273,16 @@ class Coordinator:
     # -- for a `combine` that is running
 
     def combined_ts(self) -> int:
-        """Returns the timestamp of the transaction whose `combine` is running."""
+        """Returns the commit timestamp of the transaction whose effects its `combine` callback is computing."""
         return self._commit_ts(self._by_id[self.combined])
 
     def notify(self, notices: list[tuple[int, bytes, bytes, int]], shown_us: int = 0) -> None:
-        """Stores the notifications that the running `combine` has produced, to send them with the `Commit`."""
+        """Stores the notifications of the commands that a `combine` callback has run, to send them with the commit."""
         attempt = self._by_id[self.combined]
         attempt.notices, attempt.shown_us = notices, shown_us
 
     def prolong(self, now_us: int) -> list[tuple[int, FromCoordinator]]:
-        """Advances the time during a long `combine`. Returns the messages that must leave now to keep the locks."""
+        """Returns the messages that keep a transaction's locks from timing out while this node runs its commands."""
         attempt = self._combining
         if attempt is None or now_us <= self.now_us:
             return []
@@ -311,12 +309,12 @@ class Coordinator:
         return max(self.knowledge.epoch_of(shard), self._epochs.get(shard, 0))
 
     def _retry(self, attempt: Attempt) -> None:
-        """Replaces an attempt by a new one. The old one has no effect, or its abort is on the way."""
+        """Starts a new attempt of a transaction. The old attempt has no effect, or its abort is on the way."""
         del self._by_id[attempt.id]
         self._start(self.ways.next(attempt.plan), list(attempt.withheld))
 
     def _retry_or_decline(self, attempt: Attempt) -> None:
-        """Retries a failed attempt, or declines its transaction if that is tentative and so has only one attempt."""
+        """Retries a failed attempt. A transaction that has only one attempt, such as a group commit, is given up."""
         if attempt.plan.is_tentative:
             self._finish(attempt, Verdict.DECLINED)
         else:
@@ -355,7 +353,8 @@ class Coordinator:
         self.timeouts.note_sent(attempt, self.now_us)
 
     def _renewals(self, attempt: Attempt, shards: Iterable[int], *, is_held: bool) -> list[tuple[int, FromCoordinator]]:
-        """Returns the messages that keep an attempt alive at these shards. With `is_held`, no prepare is repeated."""
+        """Returns the messages that keep these shards from timing an attempt out: `Renew` for a large one, else a copy
+        of its prepare. `is_held` leaves the copies out, because the original may still be on its way."""
         if not is_held:
             self._note_sent(attempt)
         if attempt.plan.is_large:
@@ -468,7 +467,8 @@ class Coordinator:
             self._pause(attempt)
 
     def _on_conflict(self, attempt: Attempt, shard: int) -> None:
-        """Retries after a lock conflict, with an attempt that waits. A loan waits only at this lender."""
+        """Retries an attempt that a shard has refused for a locked key. A transaction that borrows keys waits at that
+        shard next time, and is given up if it has waited there already or has had too many conflicts."""
         self.conflicts += 1
         attempt.plan.conflict_count += 1
         if attempt.may_wait_at(shard) or (attempt.way is Way.LEND and attempt.plan.conflict_count > LOAN_CONFLICTS_MAX):
@@ -503,7 +503,7 @@ class Coordinator:
     # -- the order
 
     def _note_response(self, attempt: Attempt, shard: int) -> None:
-        """Notes how long a shard took to answer a prepare. If it was asked first and alone, asks the others now."""
+        """Records a shard's response time. If the other shards' prepares were held back for it, sends them now."""
         if not attempt.plan.conflict_count and shard not in attempt.withheld and attempt.way is not Way.LEND:
             self.liveness.note_response(shard, self.now_us - attempt.started_ts)
         if shard in attempt.asked_first and len(attempt.missing()) > 0:
@@ -545,12 +545,8 @@ class Coordinator:
     def _run(self, attempt: Attempt, further: list[tuple[int, int]]) -> None:
         """Tells the shards to run and commit an independent transaction, whose parts need no values from each other.
 
-        Its vector is fixed here, before it runs. That is possible because it will see only transactions with lower
-        timestamps.
-
-        Args:
-            further: the (shard, epoch) pairs outside this transaction on which those queued on its keys depend. It may
-                see their writes, so it depends on these shards too.
+        Its vector can be fixed before it runs, because it will see only lower timestamps. It may see the writes of
+        those queued on its keys, so it inherits `further`: the (shard, epoch) pairs outside it on which they depend.
         """
         plan, ts, proposals = attempt.plan, attempt.ts, attempt.proposals.values()
         vector = join([from_wire(each.vector) for each in proposals if len(each.vector) > 0])
@@ -567,11 +563,8 @@ class Coordinator:
         self._send_commits(attempt)
 
     def _would_hold_up(self, attempt: Attempt, seen: Vector, further: list[tuple[int, int]]) -> bool:
-        """Whether what a group has seen would make some of its clients wait for a shard that they do not need.
-
-        Args:
-            further: see `_run`.
-        """
+        """Whether a group commit should be given up, because pending writes on its keys would make some of its clients
+        wait for a shard that they do not need. `further` is as in `_run`."""
         plan = attempt.plan
         if plan.wants_exposed:
             origins = [*further, *self.knowledge.open_part(seen)]
@@ -591,7 +584,8 @@ class Coordinator:
         return is_current and shard not in self.liveness.silent and shard not in self.liveness.late
 
     def _commit(self, attempt: Attempt) -> None:
-        """Commits an attempt for which all shards have voted, unless a vote is void or `combine` declines."""
+        """Commits an attempt for which all shards have voted. It aborts instead if a failover has voided a vote, if a
+        group commit would make clients wait needlessly, or if the callback that computes the effects says so."""
         plan, votes = attempt.plan, attempt.votes
         assert len(votes) == len(plan.parts) and attempt.is_undecided(), "a decision needs all votes, and is made once"
         assert all((vote.shard, vote.epoch) in attempt.epochs for vote in votes.values()), "other epochs do not vote"
@@ -627,7 +621,8 @@ class Coordinator:
             self._send_commits(attempt)
 
     def _conclude(self, attempt: Attempt, conclude: Conclude) -> None:
-        """Lets the home run a loan's requests and log its decision, and then sends the commit to the lenders."""
+        """Lets the shard that has borrowed keys run its requests on them and log the decision. Then sends the commit to
+        the shards that have lent the keys."""
         self._combining = attempt
         decision = conclude(attempt.id, attempt.started_ts, attempt.votes)
         self._combining = None
@@ -655,14 +650,14 @@ class Coordinator:
         return max([vote.proposal_ts for vote in attempt.votes.values()])
 
     def _has_to_await(self, attempt: Attempt) -> bool:
-        """Whether a reader keeps its locks until what it saw is final. It logs no record, so later writers of its other
-        keys would not wait for that (`PendingList.readers`)."""
+        """Whether a read-only transaction must keep its locks until the pending writes that it saw are final. It logs
+        no record, so later writers of its other keys would not know to wait for them (`PendingList.readers`)."""
         if not attempt.plan.is_read_only:
             return False
         return any(row[0] != vote.shard for vote in attempt.votes.values() for row in vote.vector)
 
     def _is_void(self, vote: Prepared) -> bool:
-        """Whether a vote is known to come from a lost leadership, or to have seen what is lost."""
+        """Whether a failover is known to have lost a shard's vote, or a pending write that the vote has seen."""
         vector = from_wire(vote.vector)
         vector[vote.shard, vote.epoch] = vote.proposal_ts
         return self.knowledge.is_broken(vector)
@@ -681,7 +676,7 @@ class Coordinator:
         attempt.awaited, attempt.effects = list(attempt.dependencies), []
 
     def _announce_long_commit(self, attempt: Attempt) -> None:
-        """Marks an attempt as large if its commit, which carries the effects of all shards, is long."""
+        """Marks an attempt as large if its commit carries many bytes of effects, so that it is resent less often."""
         plan = attempt.plan
         if not plan.is_large and len(wire_encode(attempt.effects)) >= LARGE_BYTES:
             plan.is_large = True
@@ -717,7 +712,8 @@ class Coordinator:
             self._finish(attempt, Verdict.DONE if len(attempt.results) == len(plan.parts) else Verdict.UNKNOWN)
 
     def _is_satisfied(self, attempt: Attempt) -> bool:
-        """Whether an attempt that is not void is durable. `W` counts too, as a shard in its vector may be removed."""
+        """Whether the watermarks have reached an attempt's vector, so that it is durable. For an independent
+        transaction, the lowest watermark of all shards is enough too, because a shard in its vector may be removed."""
         is_passed = attempt.phase is Phase.RUNNING and attempt.ts <= self.knowledge.global_ts
         return is_passed or self.knowledge.strike_satisfied(attempt.awaited)
 
@@ -738,7 +734,8 @@ class Coordinator:
             self._resend(attempt)
 
     def _on_held_up(self, attempt: Attempt) -> None:
-        """Aborts an attempt that a late shard or a lock holds up. A group is declined, as some may need neither."""
+        """Retries an attempt that a slow shard or a lock delays. A group commit may be given up instead, because some
+        of its clients may need neither."""
         if attempt.plan.is_mixed or (attempt.plan.is_tentative and attempt.withheld):
             finished = self._decline(attempt)
             finished.is_late = True
