@@ -24,13 +24,14 @@ from makoredis.txn.shard.participant import Participant
 from makoredis.txn.watermark.tracker import Knowledge
 
 PATIENCE_SECONDS = 2.0
-"""A replica waits this long for `W` before it applies committed transactions alone. Idle shards catch up within a
-second."""
+"""A replica normally applies a committed transaction only when all shards' watermarks have passed it. After this many
+seconds it goes on alone, so that a shard which is down does not stop it. Idle shards catch up within a second."""
 MARKS = 8
-"""The positions of the logs are noted this many times per `PATIENCE_SECONDS`, to find what has waited that long."""
+"""The positions of the logs are noted this many times per `PATIENCE_SECONDS`, to find the committed transactions that
+have waited that long to be applied."""
 
 Local = Replica | Participant
-"""A shard on this node: its replica, or the participant that leads it."""
+"""A shard's state on this node: a `Replica` while the node follows, and a `Participant` while it leads."""
 
 
 def replica_of(local: Local) -> Replica:
@@ -44,35 +45,42 @@ class Snapshot:
     def __init__(self, replicas: Iterable[Replica], knowledge: Knowledge) -> None:
         self.knowledge = knowledge
         self.local: dict[int, Local] = {replica.shard: replica for replica in replicas}
-        """By shard, its replica or its leader on this node. Code that replaces one by the other has to update this
-        map."""
+        """By shard, its `Replica` on this node, or its `Participant` while the node leads it. Code that changes the
+        node's role has to update this map."""
         self.absent: set[int] = set()
         """The shards whose replica here has no data, or gets no more. The snapshot does not wait for them. The node
         sets this."""
         self.outvoted: set[int] = set()
-        """The shards whose replica here is known to be wrong, and is therefore not read. The node sets this."""
+        """The shards whose replica here is not read, because a comparison of the replicas has shown that its data
+        differs from the majority's. The node sets this."""
         self.disputed: set[int] = set()
-        """The outvoted shards, and those whose copies differ without a majority. They are not copied to other nodes."""
+        """The shards whose data here may be wrong, because it differs from that of most replicas, or the replicas
+        differ without a majority. It is not copied to other nodes."""
         self.ts = 0
         """The snapshot shows the transactions up to this timestamp, which never decreases."""
         self.floor_ts = 0
         """The snapshot is incomplete below this timestamp, because some keys were then in a shard that has been
         removed."""
         self.read_floor_ts = 0
-        """Every session counts as having seen this timestamp, because a WAIT has been answered for it."""
+        """No client may read the snapshot until it has reached this timestamp. WAIT raises it, so that READONLY reads
+        then show the writes that WAIT has confirmed."""
         self.is_behind = False
-        """Whether `advance` has stopped after one step, and has more transactions to apply."""
+        """Whether `advance` has stopped at its limit of work per call, and has more transactions to apply."""
         self.hold: Callable[[int], int] | None = None
-        """With cold values, returns how far `advance` can go towards a timestamp without waiting for a disk read."""
+        """A hook for when values may be on disk only. It returns how far `advance` can go towards a timestamp without
+        waiting for a disk read."""
         self.patience_seconds = PATIENCE_SECONDS
         self._marks: deque[tuple[float, dict[int, int]]] = deque()
-        """Recent times, each with the timestamp up to which each local log was complete then."""
+        """Recent clock readings, each with the timestamp up to which each local log was complete then. They show how
+        long a committed transaction has waited to be applied."""
         self._overdue: dict[int, int] = {}
-        """By shard, the timestamp up to which its replica has waited too long for `W`, and goes on alone."""
+        """By shard, the timestamp up to which its committed transactions have waited too long for the other shards'
+        watermarks. Its replica applies the decided ones among them alone."""
 
     @property
     def is_whole(self) -> bool:
-        """Whether the snapshot can be read. After a start, it first has to reach the newest row of each checkpoint."""
+        """Whether the snapshot is consistent, and so can be read. After a start, it first has to reach the newest data
+        that any shard has loaded from its checkpoint."""
         if not self.ts or self.ts < self.floor_ts:
             return False
         return all(self.ts >= each.rows_ts or shard in self.absent for shard, each in self.local.items())
@@ -83,8 +91,8 @@ class Snapshot:
         return local is not None and local.ts >= self.ts and shard not in self.absent and shard not in self.outvoted
 
     def tick(self, now: float) -> None:
-        """Notes which transactions have waited too long for `W`. `now` is in monotonic seconds, and `advance` has to
-        follow."""
+        """Notes which committed transactions have waited too long for the other shards' watermarks. `now` is in
+        monotonic seconds. Call `advance` next, which applies them."""
         self.is_behind |= any(local.ts < min(self.ts, local.complete_to) for local in self.local.values())
         self.knowledge.applied_ts = min([self.knowledge.global_ts, *[local.ts for local in self.local.values()]])
         marks = self._marks
@@ -94,8 +102,8 @@ class Snapshot:
             self._overdue = marks.popleft()[1]
 
     def advance(self) -> bool:
-        """Applies committed transactions up to `W` on all shards, or one bounded step towards it. Returns whether the
-        snapshot has moved."""
+        """Applies committed transactions on all shards up to the lowest watermark of any shard, or a bounded portion of
+        them. Returns whether the snapshot has moved."""
         ts = self.ts if self.knowledge.is_outdated else self.knowledge.global_ts
         if ts <= self.ts and not (self.is_behind or self._overdue):
             return False
@@ -125,7 +133,8 @@ class Snapshot:
         return True
 
     def _catch_up(self, local: Local) -> None:
-        """Applies one step of the log of a replica that is behind the snapshot, because it came to this node later."""
+        """Applies a bounded portion of the log of a replica that is behind the snapshot, because it came to this node
+        later."""
         rare_branch("replica: a late one catches up with the snapshot")
         ts = min(self.ts, local.complete_to)
         step = local.step_to(ts)
@@ -133,7 +142,8 @@ class Snapshot:
         self.is_behind |= step < ts and local.ts >= step
 
     def _pass(self) -> None:
-        """Applies one step of decided transactions in each replica that has waited too long for `W`."""
+        """Lets each replica that has waited too long for the other shards' watermarks go on alone: it applies a bounded
+        portion of its transactions that are known to be final, and skips the void ones."""
         overdue, self._overdue = self._overdue, {}
         for shard, ts in overdue.items():
             local = self.local.get(shard)
