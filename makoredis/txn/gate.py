@@ -37,12 +37,12 @@ class JointGate(Gate):
     def __init__(self, parts: Sequence[Gate]) -> None:
         super().__init__()
         self.parts = list(parts)
-        """The parts that are still closed, and perhaps some that have opened."""
+        """The gates that this gate still waits for, and perhaps some that have opened."""
         for part in parts:
             part.waiters.append(self)
 
     def release(self) -> None:
-        """Opens this gate if the part that has just opened was the last closed one."""
+        """Is called when one of the gates that this gate waits for opens. Opens this gate if that was the last."""
         parts = self.parts
         while len(parts) > 0 and parts[-1].is_open:
             parts.pop()
