@@ -26,21 +26,21 @@ from makoredis.txn.watermark.vectors import WireVector, from_wire, to_wire
 
 
 class Ordering:
-    """Queues cross-shard transactions at one shard, and runs each when its place is due."""
+    """Queues cross-shard transactions at one shard's leader, and runs each in the order of the agreed timestamps."""
 
     def __init__(self, state: ShardState, voting: Voting, results: ResultSender) -> None:
         self.state = state
         self.voting = voting
         self.results = results
         self._waiting: list[Undecided] = []
-        """The transactions that are due but wait for a dependency (`Undecided.is_waiting`), and perhaps some that have
-        ended."""
+        """The transactions that have reached the front of the queue but wait until pending work on their keys is
+        decided (`Undecided.is_waiting`), and perhaps some that have ended."""
 
     # -- proposals
 
     def queue(self, transaction: Undecided) -> None:
-        """Gives a transaction a place in the order. If a transaction outside the order has locked its keys, it first
-        waits for that one."""
+        """Puts a transaction into the shard's timestamp-ordered queue. If its keys are locked by a transaction that has
+        bypassed the queue, it first waits for those locks, and the coordinator is told so."""
         state = self.state
         if not state.locks.is_empty() and state.locks.is_blocked(transaction.locks):
             rare_branch("order: a place is withheld behind a try")
@@ -55,8 +55,8 @@ class Ordering:
         return False
 
     def admit(self, transaction: Undecided) -> None:
-        """Gives a transaction a place and sends its proposal. The caller has checked that no lock from outside the
-        order is in its way."""
+        """Puts a transaction into the shard's queue, and sends the proposed timestamp to its coordinator. The caller
+        has checked that no transaction outside the queue has locked its keys."""
         state, prepare = self.state, transaction.prepare
         place = self.new_place(transaction)
         if prepare.is_independent:
@@ -98,7 +98,8 @@ class Ordering:
         return any(each is not None and each.overlaps(place) for each in moving)
 
     def _passes_independent(self, place: Place) -> bool:
-        """Whether a place could end up before a transaction that counts on finding its keys here."""
+        """Whether a slot migration could be ordered before a queued transaction on its keys that will run without a
+        vote. That transaction could no longer be refused, and would find its keys gone."""
         for other in self.state.order.overlapping(place):
             owner = other.owner
             if isinstance(owner, Undecided) and owner.prepare.is_independent and not owner.must_lock:  # noqa: SIM102
@@ -107,7 +108,8 @@ class Ordering:
         return False
 
     def propose(self, transaction: Undecided) -> None:
-        """Sends the proposal of a transaction that is waiting, or has a place that is not fixed."""
+        """Sends the coordinator this shard's proposed timestamp for a transaction, with what its keys depend on. If the
+        transaction still waits for a lock before it can queue, the timestamp is 0, and a second proposal follows."""
         state, prepare, place = self.state, transaction.prepare, transaction.place
         others: list[Place] = []
         vector: WireVector = []
@@ -132,7 +134,8 @@ class Ordering:
         return self.state.pending.seen_on(transaction.names(), is_write=not transaction.prepare.is_read_only)
 
     def retract(self, transaction: Undecided) -> None:
-        """Withdraws this shard's immediate vote and queues the transaction, because another shard had to queue it."""
+        """Withdraws the vote that this shard gave at once, without an agreed timestamp, and queues the transaction.
+        Another shard had to queue it, and then all must."""
         rare_branch("order: a try is retracted")
         fresh = self.state.prepared[transaction.prepare.id] = Undecided(transaction.prepare, transaction.deadline_us)
         self.state.let_go(transaction)
@@ -141,8 +144,8 @@ class Ordering:
     # -- the agreed timestamp
 
     def fix_to_lock(self, transaction: Undecided, ts: int) -> None:
-        """Fixes a transaction's place at the agreed timestamp. When the place is due, the transaction locks its keys
-        and votes."""
+        """Moves a queued transaction to the agreed timestamp. When it reaches the front of the queue, it locks its keys
+        and votes, as in two-phase commit."""
         place = transaction.place
         assert place is not None
         if ts >= place.ts:
@@ -151,8 +154,8 @@ class Ordering:
             self._fix(place, ts)
 
     def fix_to_run(self, transaction: Undecided, decision: Commit | Answer) -> None:
-        """Fixes the place of an independent transaction that the coordinator has committed. It runs when the place is
-        due."""
+        """Moves a queued transaction that needs no votes, and that its coordinator has already committed, to the agreed
+        timestamp. It runs when it reaches the front of the queue."""
         place = transaction.place
         assert place is not None
         if decision.ts < place.ts or not transaction.prepare.is_independent:
@@ -193,7 +196,8 @@ class Ordering:
                 self.voting.run_and_vote(transaction, place.ts)
 
     def is_covered(self, transaction: Undecided, ts: int) -> bool:
-        """Whether a committed transaction's vector includes every open dependency of the pending work on its keys."""
+        """Whether a transaction's vector, which was fixed before it runs, includes all that the pending work on its
+        keys still waits for. If not, the transaction must wait, or it could outlive a rollback of what it saw."""
         pending, knowledge, vector = self.state.pending, self.state.knowledge, transaction.vector
         if not pending.has_bound or (min(vector.values()) >= ts - 1 and pending.depends_within(vector)):
             return True
@@ -204,8 +208,8 @@ class Ordering:
         return True
 
     def follows_open(self, transaction: Undecided, ts: int) -> bool:
-        """Whether a writer of a whole range of keys would see an earlier transaction that still waits for other
-        shards."""
+        """Whether a transaction that writes a whole range of keys has to wait, because a pending transaction with a
+        lower timestamp still depends on other shards."""
         pending = self.state.pending
         return not transaction.prepare.is_read_only and transaction.has_area() and len(pending.bound_to(ts - 1)) > 0
 
@@ -215,8 +219,8 @@ class Ordering:
         self._waiting.append(transaction)
 
     def wake_waiting(self) -> None:
-        """Checks the transactions that wait for a dependency again, after new entries were committed or watermarks
-        heard."""
+        """Tries the queued transactions again that wait until pending work on their keys is decided. Call it after new
+        entries were committed or watermarks heard."""
         if len(self._waiting) == 0:
             return
         waiting, self._waiting = self._waiting, []
@@ -227,8 +231,9 @@ class Ordering:
         self.state.order.advance()
 
     def _strand(self, transaction: Undecided, place: Place) -> None:
-        """Handles a committed transaction that cannot run here. A read is aborted. A write stays in doubt, because
-        other shards may have run it."""
+        """Handles a transaction that its coordinator has committed, but that cannot run here. A read is aborted. A
+        write keeps its keys locked, because other shards may have run it, until the end of the epoch voids it
+        everywhere."""
         rare_branch("order: a decided transaction cannot run")
         if transaction.prepare.is_read_only:
             self._abort(transaction)
@@ -237,7 +242,8 @@ class Ordering:
             transaction.inquiry_count = INQUIRIES_MAX
 
     def _abort(self, transaction: Undecided) -> None:
-        """Ends a decided transaction that is void, or has no effects."""
+        """Aborts a transaction that its coordinator has already decided to commit, and tells the coordinator. That is
+        safe only if a failover has voided it, or it only reads."""
         state, prepare = self.state, transaction.prepare
         state.send(prepare.coordinator, Aborted(prepare.id, state.shard))
         state.abort(prepare.id, prepare.started_ts)
