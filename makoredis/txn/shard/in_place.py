@@ -39,15 +39,16 @@ class InPlace:
         together."""
 
     def is_free(self, names: list[Name], *, is_exclusive: bool) -> bool:
-        """Whether a transaction on these keys may run now: they are in this shard, not `locked`, and wait for no shard
-        that is down."""
+        """Whether a transaction on these keys may run now: they are in this shard, no other transaction has locked them
+        or is queued for them, and their pending writes wait for no shard that is down."""
         order = self.participant.order
         if len(order.places) > 0 and (order.covers(names) if order.due is None else len(order.taken(names)) > 0):
             return False
         return self.may_queue(names, is_exclusive=is_exclusive)
 
     def may_queue(self, names: list[Name], *, is_exclusive: bool) -> bool:
-        """Whether these keys are free, apart from transactions that are queued for them in the shard's order."""
+        """Like `is_free`, but ignores the transactions in the shard's queue: whether these keys are in this shard, are
+        not locked, and wait for no shard that is down."""
         participant = self.participant
         pending = participant.pending
         if pending.stuck and pending.is_stuck(pending.seen_on(names, is_write=is_exclusive)):
@@ -61,8 +62,8 @@ class InPlace:
         return participant.locks.is_empty() or not self._held(names, is_exclusive)
 
     def wait_for_place(self, names: list[Name], after_ts: int, waiter: Waiter) -> None:
-        """Queues a place for these keys in the shard's order, and releases the waiter when it is due. If it never is,
-        the waiter's gate becomes void."""
+        """Queues a request behind the cross-shard transactions that are queued for these keys, and releases `waiter`
+        when the request may run. If it never may, the waiter's gate becomes void, which leads to a retry."""
         participant, gate = self.participant, Gate()
         gate.waiters.append(waiter)
         place = Place(names, [], partial(self._on_due, gate), gate)
@@ -79,8 +80,8 @@ class InPlace:
         order.remove(place)
 
     def is_clear(self) -> bool:
-        """Whether all keys are free and wait for no other shard, so that `is_plain` need not be asked for each
-        request."""
+        """Whether every key is in this shard, unlocked, and free of queued transactions and of dependencies on other
+        shards. Then a batch can skip that check (`is_plain`) for each of its requests."""
         participant = self.participant
         table, pending = participant.space.slot_table, participant.pending
         has_all = table is None or table.sole_shard == participant.shard
@@ -88,7 +89,7 @@ class InPlace:
         return has_all and is_unlocked and not pending.has_bound and len(pending.stuck) == 0
 
     def is_plain(self, names: list[Name], *, is_exclusive: bool) -> bool:
-        """Whether these keys are free, and show no unfinished work of other shards."""
+        """Whether a request on these keys can run now (`is_free`), and its reply would wait for no other shard."""
         if not self.is_free(names, is_exclusive=is_exclusive):
             return False
         return not (self.has_bound() and self.awaited_shards(names, is_write=is_exclusive))
@@ -97,17 +98,18 @@ class InPlace:
         return self.participant.pending.has_bound
 
     def has_answered(self, incarnation: int, session: int, sequence: int) -> bool:
-        """Whether the deduplication table has a request, or a later one of its session."""
+        """Whether the deduplication table has the reply to this request, or to a later one of the same client. Then the
+        request must not run again."""
         table = self.participant.requests
         return table.find(incarnation, session, sequence) is not None or table.is_past(incarnation, session, sequence)
 
     def locked(self, names: Sequence[Name], *, is_exclusive: bool) -> list[Name]:
-        """Returns those of these keys that are locked, or that a transaction in the shard's order has reserved."""
+        """Returns those of these keys that are locked, or reserved by a transaction in the shard's queue."""
         return self._held(names, is_exclusive) + self.participant.order.taken(names)
 
     def _held(self, names: Sequence[Name], is_exclusive: bool) -> list[Name]:
-        """Returns those of these keys that are locked; with synchronous execution, also those whose locks are being
-        waited for."""
+        """Returns those of these keys that are locked. With the setting `execution: synchronous`, keys for whose locks
+        a transaction waits count too."""
         locks, is_brief = self.participant.locks, not self.participant.is_synchronous
         return locks.blocked_keys(names, is_exclusive=is_exclusive, is_brief=is_brief) if locks else []
 
@@ -123,9 +125,9 @@ class InPlace:
 
         Args:
             request: the id and reply of its one request. They are logged so that a retry gets the same reply.
-            others: the same for the requests of several clients that ran as one transaction, in place of `request`.
+            others: the ids and replies of several clients' requests that ran as one transaction, in place of `request`.
                 They are committed or lost together, so the record need not say which client wrote what.
-            count: the number of requests in the transaction, if the record does not show it.
+            count: the number of requests in the transaction, for when no replies are logged from which to count them.
         """
         participant = self.participant
         pending = participant.pending
@@ -153,19 +155,22 @@ class InPlace:
         return pending.awaited_shards(names, is_write=is_write) if pending.has_bound else {}
 
     def admit(self, incarnation: int, session: int, sequence: int, attempt: int = 1) -> bool:
-        """Records an attempt of a request. Returns False for a late duplicate, which must not run."""
+        """Records that this attempt of a client's request has arrived. Returns False for a late duplicate, which must
+        not run."""
         participant = self.participant
         if not participant.asked.knows(incarnation, session) and (incarnation, session) in participant.requests.gone:
             return False
         return participant.asked.note(incarnation, session, sequence, attempt)
 
     def add_answer(self, request: RequestRecord) -> None:
-        """Logs the answer to one more request of the transaction that was just committed. The record is in the same
-        entry and has the same dependencies, so it is final or void together with that transaction."""
+        """Logs the reply to one more request that the last transaction has served, such as a blocked BLPOP, so that a
+        retry finds it. The record is in the same entry and has the same dependencies, so it is final or void together
+        with that transaction."""
         self.participant.execute(self.access, self.participant.pending.items[-1:], request)
 
     def must_log(self, names: list[Name]) -> bool:
-        """Whether a request that has only read these keys still needs a log record (`Participant.must_log`)."""
+        """Whether a read of several keys needs a log record although it has changed nothing. It does if it saw pending
+        work that depends on other shards, because later writers of its other keys must wait for that work too."""
         pending = self.participant.pending
         return pending.has_bound and len(names) > 1 and self.participant.must_log(names, pending.seen_on(names))
 
