@@ -24,44 +24,47 @@ from makoredis.txn.messages import KeyLock
 from makoredis.txn.shard.locks import LockTable, Name
 
 STRIDE_MAX: Final = 256
-"""The largest stride, in microseconds. A proposal moves the clock on by up to one stride, so a larger one would outrun
-real time."""
+"""The limit on the *stride*, in microseconds: a shard proposes only timestamps that equal its number modulo the stride,
+so that no two shards propose the same. A proposal moves the clock on by up to one stride, so with a larger one the
+clock would outrun real time."""
 AVERAGED_PLACES: Final = 16
 PASSES_MAX = 16
-"""A loan or a guest, which has no place, lets this many later cross-shard transactions take its keys. Then it has to
-join the order."""
+"""A transaction that lends or borrows keys waits outside the shard's queue until its keys are free. It lets this many
+later cross-shard transactions overtake it on those keys. Then it has to queue too, so that it does not starve."""
 LOCAL_PLACES_PER_PASS: Final = 16
-"""This many places of one shard's own requests count as one pass. They queue only behind other places and end with
-them, but a hot key gets one in every turn."""
+"""Towards the limit on overtaking (`PASSES_MAX`), this many queue entries of single-shard requests count as one
+cross-shard transaction. They queue only behind other entries and end with them, but a hot key gets one in every
+turn."""
 NO_ORIGINS: Final[list[tuple[int, int]]] = []
 
 
 def stride_for(last_shard: int) -> int:
-    """Returns the modulus by which the shards' proposals are kept distinct. It is a power of two, so that a new shard
-    seldom changes it."""
+    """Returns the *stride*: each shard proposes only timestamps that equal its number modulo this value, so no two
+    propose the same. It is a power of two, so that a new shard seldom changes it."""
     return min(STRIDE_MAX, 1 << last_shard.bit_length())
 
 
 class Place:
-    """A transaction's position in the shard's queue, from its proposal until it has run and released its locks."""
+    """A transaction's entry in the shard's timestamp-ordered queue, from its proposal until it has run and released its
+    locks."""
 
     def __init__(
         self, names: list[Name], locks: list[KeyLock], when_due: Callable[[], None], owner: Hashable = None
     ) -> None:
         """
         Args:
-            names, locks: what it touches, in either form. Names stand for exclusive locks.
-            when_due: has to call `Order.remove`, at once or later.
+            names, locks: the keys that the transaction touches, in either form. Names stand for exclusive locks.
+            when_due: is called when the transaction may run. It has to call `Order.remove`, at once or later.
         """
         self.names = names if len(locks) == 0 else key_names(locks)
         self.areas = [lock for lock in locks if lock.key is None]
         self.when_due = when_due
         self.owner = owner
         self.ts = 0
-        """The timestamp that this shard has proposed, and once the place is fixed, the agreed one, which is no
-        lower."""
+        """The queued transaction's timestamp: first this shard's proposal, and then the one that all its shards have
+        agreed on, which is no lower."""
         self.number = 0
-        """Places are numbered in order of arrival."""
+        """A serial number that gives the order in which transactions have arrived in the queue."""
         self.added_us = 0
         self.is_fixed = False
         self.spans_shards = False
@@ -71,15 +74,16 @@ class Place:
         self.may_log = True
         """Whether the transaction may still log a record. The shard's watermark then has to stay below `ts`."""
         self.is_tied = False
-        """Whether the previous place had the same timestamp and a common key. Shards could order the two differently,
-        so this one must not run."""
+        """Whether an earlier transaction in the queue had the same timestamp and a common key. Shards could order the
+        two differently, so this transaction must not run."""
         self.origins = NO_ORIGINS
         """The shards and epochs on which the transaction will depend, as far as they are known."""
         self._locks = locks
         self._keys: set[Name] | None = None
 
     def disown(self) -> None:
-        """Drops the references to its transaction and its leader, because it will not be due any more."""
+        """Drops this queue entry's references to its transaction and its callback, so that they can be freed. The
+        transaction will not be run from this entry any more."""
         self.owner, self.when_due = None, _nothing
 
     def locks(self) -> list[KeyLock]:
@@ -94,11 +98,11 @@ class Place:
         return keys
 
     def covers(self, names: Sequence[Name]) -> bool:
-        """Whether the place's transaction touches one of these keys."""
+        """Whether this queued transaction touches one of these keys."""
         return not self.keys().isdisjoint(names) or _any_in(self.areas, names)
 
     def overlaps(self, other: "Place") -> bool:
-        """Whether the transactions of two places may touch a common key."""
+        """Whether two queued transactions may touch a common key."""
         has_areas = len(self.areas) > 0 and len(other.areas) > 0
         return has_areas or self.covers(other.names) or _any_in(other.areas, self.names)
 
@@ -110,50 +114,54 @@ class Order:
         self.shard = shard
         self.clock = clock
         self.stride = STRIDE_MAX
-        """This shard's proposals equal its number modulo this value. The node sets it from `stride_for`."""
+        """This shard proposes only timestamps that equal its number modulo this value, so that no other shard proposes
+        the same. The node sets it from `stride_for`."""
         self.places: dict[Place, None] = {}
         self.arrival_count = 0
         self.unfixed_count = 0
         self.agreement_us = 0
-        """How long a place waits to be fixed, as a moving average."""
+        """The moving average of the microseconds from this shard's proposal until the agreed timestamp arrives."""
         self.due: Place | None = None
-        """The place that is due, during `when_due`."""
+        """The queue entry whose transaction is being run right now, by its `when_due` callback; otherwise None."""
         self._heap: list[tuple[int, int, Place]] = []
-        """The places that have not been due yet, by timestamp. An item is outdated if its place has moved or is
-        gone."""
+        """The queue entries that have not reached the front yet, by timestamp. An item is skipped if its entry has got
+        a later timestamp since, or was removed."""
         self._pushes = 0
         self._locks = LockTable()
         self._granted: deque[Place] = deque()
         self._last: list[Place] = []
-        """The places that left the heap last, which all have one timestamp. They serve to detect ties."""
+        """The queue entries that reached the front last, which all have one timestamp. They serve to detect two
+        transactions with the same timestamp and a common key."""
         self._by_name: dict[Name, list[Place]] | None = None
-        """An index of the places by key. It is built at its first use, and kept until the queue is empty."""
+        """The queued transactions by key. This index is built at its first use, and kept until the queue is empty."""
         self.with_areas: list[Place] = []
-        """The places that cover whole ranges of keys, such as those of slot migrations."""
+        """The queued transactions that cover whole ranges of keys, such as slot migrations."""
         self._used: deque[Place] = deque()
-        """Placeholders for the transactions that have run while places were waiting, with their keys and timestamps
-        (`note_used`)."""
+        """The keys and timestamps of transactions that have run while others with lower timestamps were still queued.
+        Those others must not touch these keys undeclared, because they would see a later state (`note_used`)."""
         self._is_advancing = False
 
     # -- places
 
     def add(self, place: Place, wall_us: int, now_us: int) -> None:
-        """Queues a place at a new proposal. `advance` has to follow if it is fixed."""
+        """Queues a transaction at a newly proposed timestamp. If that timestamp needs no other shard's agreement
+        (`is_fixed`), call `advance` next."""
         place.ts, place.added_us = self.propose(wall_us), now_us
         self.unfixed_count += not place.is_fixed
         self._enter(place)
         self._push(place)
 
     def propose(self, wall_us: int) -> int:
-        """Returns a new timestamp that equals the shard's number modulo the stride, so that no other shard proposes
-        it."""
+        """Returns a new timestamp from the clock, rounded up to equal the shard's number modulo `stride`, so that no
+        other shard proposes the same."""
         ts: int = self.clock.tick(wall_us)
         ts += (self.shard - ts) % self.stride
         self.clock.observe(ts)
         return ts
 
     def fix(self, place: Place, ts: int, now_us: int) -> None:
-        """Moves a place to the timestamp on which the participants have agreed. `advance` has to follow."""
+        """Moves a queued transaction from this shard's proposal to the timestamp that all its shards have agreed on.
+        Call `advance` next, because a transaction may now be able to run."""
         assert ts >= place.ts and not place.is_fixed
         self.clock.observe(ts)
         self.unfixed_count -= 1
@@ -164,7 +172,8 @@ class Order:
             self._push(place)
 
     def remove(self, place: Place) -> None:
-        """Removes a place whose transaction has run or was aborted, and releases its locks. `advance` has to follow."""
+        """Takes a transaction that has run or was aborted out of the queue, and releases its locks. Call `advance`
+        next, to run those that waited for it."""
         del self.places[place]
         place.disown()  # the heap and `_last` must not keep its values alive
         self.unfixed_count -= not place.is_fixed
@@ -179,25 +188,26 @@ class Order:
             self._used.clear()
 
     def abandon(self) -> None:
-        """Makes every queued place forget its transaction and its callback, and drops all locks. The leader has stepped
-        down, so none of these transactions will run here."""
+        """Drops all locks, and each queue entry's references to its transaction and its callback. The leader has
+        stepped down, so none of the queued transactions will run here."""
         for place in self.places:
             place.disown()
         self._locks.clear()
 
     def hold(self, place: Place) -> None:
-        """Locks the keys of a place that is due but cannot run yet, so that no later place passes it. `wake` makes it
-        due again."""
+        """Locks the keys of a transaction that has reached the front of the queue but cannot run yet, so that no later
+        transaction on them overtakes it. `wake` has it tried again."""
         if not place.has_locks:
             place.has_locks = self._locks.try_lock(place, place.locks())
             assert place.has_locks, "they were free"
 
     def wake(self, place: Place) -> None:
-        """Makes a held place due again. `advance` has to follow."""
+        """Has the next `advance` try a transaction again that could not run before, and has kept its keys (`hold`)."""
         self._granted.append(place)
 
     def inherit(self, place: Place, holder: Place) -> bool:
-        """Gives a place the timestamp and the locks of a holder, if its other keys are free at that timestamp.
+        """Queues a transaction as the successor of `holder`, with that one's timestamp and locks, so that nothing runs
+        between the two. Returns False if its further keys are not free at that timestamp.
 
         The holder has to be removed next.
         """
@@ -247,7 +257,8 @@ class Order:
     # -- running
 
     def advance(self) -> None:
-        """Runs places for as long as any is due."""
+        """Runs queued transactions in timestamp order, until all that are left wait for a lock or for the agreement on
+        a timestamp."""
         if self._is_advancing:
             return
         self._is_advancing = True
@@ -263,7 +274,8 @@ class Order:
             self.due, self.clock.fixed_ts, self._is_advancing = None, 0, False
 
     def _next(self) -> Place | None:
-        """Takes fixed places off the heap until one has its keys. The others join the lock queues."""
+        """Returns the next queued transaction that can run; None if there is none before the first whose timestamp is
+        not agreed yet. Transactions that find their keys locked are moved to the lock queues on the way."""
         heap, locks = self._heap, self._locks
         while len(heap) > 0:
             ts, _, place = heap[0]
@@ -283,12 +295,14 @@ class Order:
         return None
 
     def oldest_wait(self) -> tuple[int, bytes | None] | None:
-        """Returns the timestamp of the first place that waits for a lock, and the key."""
+        """Returns the timestamp of the first queued transaction that waits for a lock, and the key that it waits
+        for."""
         return self._locks.oldest_wait()
 
     def _note_tie(self, place: Place) -> None:
-        """Marks a place that ties with an earlier one. Ties occur with more shards than the stride, or before a leader
-        knows of a new shard."""
+        """Marks a transaction that has the same timestamp as an earlier one and a common key, because shards could
+        order the two differently. Two shards can propose the same timestamp only if there are more shards than
+        `stride`, or before a leader knows of a new shard."""
         last = self._last
         if len(last) > 0 and last[0].ts == place.ts:
             place.is_tied = any(each.overlaps(place) for each in last)
@@ -299,14 +313,15 @@ class Order:
     # -- what others have to know
 
     def closable_ts(self, last_ts: int) -> int:
-        """Returns the highest timestamp up to `last_ts` at or below which no queued transaction will log a record."""
+        """Returns how far the queue lets the shard's watermark rise, at most to `last_ts`. The watermark has to stay
+        below every queued transaction that may still log a record."""
         for place in self.places:
             if place.may_log and place.ts <= last_ts:
                 last_ts = place.ts - 1
         return last_ts
 
     def covers(self, names: Sequence[Name]) -> bool:
-        """Whether a place touches one of these keys."""
+        """Whether a queued transaction touches one of these keys."""
         if len(self.places) == 0:
             return False
         if not self._index().keys().isdisjoint(names):
@@ -314,7 +329,7 @@ class Order:
         return len(self.with_areas) > 0 and any(_any_in(place.areas, names) for place in self.with_areas)
 
     def conflicts(self, locks: Sequence[KeyLock]) -> bool:
-        """Whether a transaction with these locks conflicts with a place, and so has to queue too."""
+        """Whether a transaction with these locks may share a key with a queued transaction, and so has to queue too."""
         if len(self.places) == 0:
             return False
         return any(lock.key is None for lock in locks) or self.covers(key_names(locks))
@@ -325,7 +340,7 @@ class Order:
         return self.places_on(newcomer.names)
 
     def places_on(self, names: Sequence[Name]) -> list[Place]:
-        """Returns the places that touch one of these keys, in order of arrival."""
+        """Returns the queue entries of the transactions that touch one of these keys, in order of arrival."""
         if len(self.places) == 0:
             return []
         by_name = self._index()
@@ -339,15 +354,16 @@ class Order:
         return [found[number] for number in sorted(found)]
 
     def taken(self, names: Sequence[Name]) -> list[Name]:
-        """Returns those of these keys that the running transaction, or one that would run now, must not touch."""
+        """Returns those of these keys that must not be touched now, because that would break the timestamp order of the
+        queued transactions. While a queued transaction runs, its own keys are free."""
         due = self.due
         if due is not None:
             return self._taken(due, names)
         return [name for name in names if self.covers([name])] if self.covers(names) else []
 
     def _taken(self, own: Place, names: Sequence[Name]) -> list[Name]:
-        """Returns the undeclared keys that a place must not touch: an earlier place wants them, or a later transaction
-        has used them."""
+        """Returns those of these keys that the queued transaction `own` has not declared and must not touch: another
+        one has locked them or is queued for them before it, or one with a later timestamp has used them."""
         further = [name for name in names if not own.covers([name])]
         if len(further) == 0:
             return further
@@ -356,8 +372,8 @@ class Order:
         return [name for name in further if any(each.covers([name]) for each in others)]
 
     def note_used(self, names: list[Name], locks: list[KeyLock], ts: int) -> None:
-        """Records that a transaction has used these keys at `ts`, so that no earlier place touches them as undeclared
-        keys."""
+        """Records that a transaction has used these keys at `ts`. A transaction that is still queued at a lower
+        timestamp must then not touch them undeclared, as a script might, because it would see a later state."""
         if len(self.places) == 0:
             return
         used, lowest_ts = self._used, min([place.ts for place in self.places])
@@ -370,7 +386,8 @@ class Order:
 
 
 class Passes:
-    """Counts the places that pass a loan or a guest, which waits for a moment at which no place has its keys."""
+    """Counts how often queued transactions overtake one that lends or borrows keys. That one waits outside the shard's
+    queue for a moment at which its keys are free, and could starve without a limit."""
 
     def __init__(self, order: Order) -> None:
         self._order = order
@@ -378,7 +395,8 @@ class Passes:
         self._count = 0
 
     def are_too_many(self, names: Sequence[Name]) -> bool:
-        """Counts the new places on these keys. Returns whether the wait has to end."""
+        """Counts the transactions that have queued for these keys since the last call. Returns whether so many have
+        overtaken the waiting transaction that it has to stop waiting for free keys."""
         order = self._order
         if order.arrival_count > self._last_number:
             later = [place for place in order.places_on(names) if place.number > self._last_number]
@@ -412,5 +430,5 @@ def _any_in(areas: list[KeyLock], names: Sequence[Name]) -> bool:
 
 
 def _nothing() -> None:
-    """Does nothing. It is the `when_due` callback of a `Place` that will never run: a placeholder, or one that has left
-    the queue."""
+    """Does nothing. It is the callback of a queue entry that will never be run: a mere record of used keys, or an entry
+    that has left the queue."""
