@@ -41,14 +41,14 @@ class PendingTransaction:
     def __init__(self, record: TransactionRecord, vector: Vector, index: int = 0) -> None:
         """
         Args:
-            record: what it did.
-            index: its entry's place in the log; 0: not proposed yet.
+            record: the transaction's log record, with its timestamp and effects.
+            index: the log index of its entry; 0 if it is not in an entry yet.
         """
         self.record = record
         self.vector = vector
         self.awaited = to_wire(vector) if record.cross is None and vector else _dependencies_of(record)
-        """The dependencies that it still waits for. Satisfied ones are removed as they are found
-        (`Knowledge.strike_satisfied`)."""
+        """The part of the transaction's vector that it still waits for. Dependencies are removed as they are found to
+        be durable (`Knowledge.strike_satisfied`)."""
         self._shards: frozenset[int] | None = None
         self.index = index
         self.position = 0
@@ -61,7 +61,8 @@ class PendingTransaction:
         self.gate: Gate | None = None
         """The gate that opens when the transaction is final. It is made when the first reply has to wait."""
         self.lock_owner: Hashable = None
-        """With synchronous execution, the owner of the locks that the transaction holds until it is durable."""
+        """With the setting `execution: synchronous`, a transaction keeps its keys locked until it is durable. This is
+        the owner under which the lock table has those locks."""
 
     @property
     def shards(self) -> frozenset[int]:
@@ -78,7 +79,8 @@ class PendingTransaction:
 
 
 class PendingList:
-    """The executed transactions of one shard, from the first that is not final or not in the node's snapshot."""
+    """The transactions that a shard's leader has executed and can still roll back: those that are not final, or are not
+    yet in the snapshot that this node's READONLY clients read."""
 
     def __init__(self, space: Keyspace, requests: RequestTable, kept_ts: int = 0) -> None:
         self.space = space
@@ -92,10 +94,11 @@ class PendingList:
         self.handovers: list[PendingTransaction] = []
         """The pending transactions that have moved slots between shards."""
         self.kept_ts = kept_ts
-        """Final transactions up to this timestamp are never rolled back. Those up to it that are still undecided are
-        *stragglers*."""
+        """Final transactions up to this timestamp, which is normally that of the node's snapshot, are never rolled
+        back. Those up to it that are still undecided are called *stragglers*."""
         self.stuck: set[tuple[int, int]] = set()
-        """The shards and epochs that the stragglers wait for, which are probably down."""
+        """The shards and epochs that are probably down: transactions have waited for them so long that the node's
+        snapshot has gone on without these transactions."""
         self.executed = 0
         """The number of client requests that have been executed since this leadership began."""
         self.last_position = 0
@@ -106,10 +109,11 @@ class PendingList:
         self._bound: list[PendingTransaction] = []
         """The pending transactions that also wait for other shards."""
         self._origins: set[tuple[int, int]] = set()
-        """The shards and epochs on which `_bound` depends, and perhaps some on which it no longer does."""
+        """The shards and epochs on which the pending transactions depend, and perhaps some on which they no longer
+        do."""
         self._unnoted_count = 0
-        """This many of the last transactions in `_plain` are not in `writers` yet. Most become final before a request
-        needs them there."""
+        """This many of the latest transactions that wait only for this shard's log are not yet in `writers`, the index
+        by key. It is filled lazily, because most become final before a request looks there."""
 
     def __len__(self) -> int:
         """Returns the number of transactions that are not final."""
@@ -164,8 +168,8 @@ class PendingList:
                 others.append(transaction)
 
     def seen_by(self, locks: Sequence[KeyLock]) -> list[PendingTransaction]:
-        """Returns the pending transactions that a holder of these locks would see. `seen_on` does the same for plain
-        keys."""
+        """Returns the pending transactions on which a transaction with these locks would depend. A lock on a range of
+        keys depends on all. `seen_on` does the same for a list of keys."""
         if not self._plain and not self._bound:
             return []
         names: list[tuple[int, bytes]] = []
@@ -177,7 +181,7 @@ class PendingList:
         return self.seen_on(names, is_write=any(lock.is_exclusive for lock in locks))
 
     def depends_within(self, vector: Vector) -> bool:
-        """Whether a vector names every shard and epoch on which a transaction here depends."""
+        """Whether a vector names every shard and epoch on which any of this shard's pending transactions depends."""
         if not self._origins.issubset(vector):
             self._origins = {origin for item in self._bound for origin in item.vector}
         return self._origins.issubset(vector)
@@ -188,8 +192,9 @@ class PendingList:
         return bool(self._bound)
 
     def seen_on(self, names: Sequence[tuple[int, bytes]], *, is_write: bool = False) -> list[PendingTransaction]:
-        """Returns the pending transactions that a request on these keys depends on. Of those that wait only for this
-        log, the last stands for all. A write also depends on the keys' `readers`."""
+        """Returns the pending transactions that a request on these keys depends on: the last writer of each key and,
+        for a write, the keys' `readers`. Of those that wait only for this shard's log, only the last is returned,
+        because the log commits in order."""
         if not self._plain and not self._bound:
             return []
         self._note_rest()
@@ -212,8 +217,8 @@ class PendingList:
         return [item for position, item in sorted(seen.items()) if item.vector or position == plain]
 
     def is_stuck(self, seen: Iterable[PendingTransaction]) -> bool:
-        """Whether a transaction that depends on these would wait for a shard that is down. It is refused, so that such
-        work does not pile up."""
+        """Whether a transaction that depends on these pending ones would wait for a shard that is down. It is then
+        refused, so that such work does not pile up."""
         return any(origin in self.stuck for item in seen for origin in item.vector)
 
     def shows_on(self, names: list[tuple[int, bytes]]) -> bool:
@@ -270,8 +275,8 @@ class PendingList:
     def settle(self, knowledge: Knowledge, chosen_index: int) -> list[PendingTransaction]:
         """Marks the transactions that have become final, and returns them in order. Call `void` first.
 
-        Below `W` everything is decided, and what was void is gone. A node that was started again may know `W` from its
-        checkpoint, and not the watermarks that made it.
+        Up to the lowest watermark of all shards, every transaction is decided, and the void ones are gone. So that
+        watermark counts too: a restarted node may know it from its checkpoint, without knowing each shard's own.
         """
         done: list[PendingTransaction] = []
         plain = self._plain
@@ -301,7 +306,7 @@ class PendingList:
         return done
 
     def keep(self, ts: int) -> None:
-        """Drops the means to roll back the final transactions up to `ts`.
+        """Drops the inverse effects of the final transactions up to `ts`, because they will never be rolled back.
 
         After a start, `ts` may be below the initial `kept_ts`, because another shard of the node may lack its log.
         """
@@ -323,7 +328,8 @@ class PendingList:
         return [item.record for item in self._bound if item.record.ts <= ts]
 
     def set_aside(self) -> list[PendingTransaction]:
-        """Rolls back all pending transactions for a moment, and returns them. Nothing may run before `put_back`."""
+        """Rolls back all pending transactions for a moment, so that a checkpoint can read the data without them.
+        Returns them for `put_back`, before which nothing may run."""
         items = sorted([*self._plain, *self._bound], key=_position)
         self._undo(items)
         return items
@@ -353,8 +359,8 @@ class PendingList:
                 del self.readers[read]
 
     def chosen_above_snapshot(self, chosen_index: int) -> list[tuple[int, TransactionRecord]]:
-        """Returns the committed transactions that a checkpoint has to list beside its rows, each with the index of its
-        entry."""
+        """Returns the committed transactions that are newer than the node's snapshot or not final yet, each with its
+        log index. A checkpoint's data lacks them, so it has to list them beside the data."""
         return [
             (item.index, item.record)
             for item in self.items
@@ -362,8 +368,8 @@ class PendingList:
         ]
 
     def void(self, knowledge: Knowledge) -> list[PendingTransaction]:
-        """Rolls back the transactions whose vectors are broken, and returns them in order. All others keep their
-        effects."""
+        """Rolls back the transactions that depend on work which a failover has lost, and returns them in order. All
+        others keep their effects."""
         voided = [item for item in self._bound if knowledge.is_broken(item.vector)]
         if not voided:
             return []
@@ -382,8 +388,8 @@ class PendingList:
         return voided
 
     def take_back(self, chosen_index: int) -> list[PendingTransaction]:
-        """Rolls the keyspace back to the snapshot when the leadership ends. Returns the committed transactions above
-        it, in order.
+        """Rolls the keyspace back to the node's snapshot, where a follower's data stands, when the leadership ends.
+        Returns the committed transactions that this has undone, in order, so that they can be applied again later.
 
         Call `settle` first, so that the transactions in the snapshot are marked as final.
         """
@@ -411,7 +417,8 @@ class PendingList:
                     continue
 
     def _apply(self, effects: list[Effect]) -> list[Undo]:
-        """Applies effects that were not computed on this keyspace, so a key may not fit its effect."""
+        """Applies logged effects, and returns their inverses. The effects were not computed on this keyspace, so one
+        may not fit its key, which is then marked as damaged."""
         undo: list[Undo] = []
         for effect in effects:
             try:
