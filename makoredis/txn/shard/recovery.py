@@ -30,10 +30,11 @@ def recover(
     wall_us: int,
     machine: type[Participant] = Participant,
 ) -> Participant:
-    """Returns the leader of a new epoch, which serves once its first entry is committed.
+    """Turns a replica that has won an election into the leader of a new epoch. The returned leader serves once its
+    first entry, which records where the earlier epochs ended, is committed.
 
     Args:
-        replica: has the whole log. It belongs to the leader until that steps down.
+        replica: the shard's replica, which has taken in the whole log. It belongs to the leader until that steps down.
         wall_us: the leader's wall clock, by now past everything its predecessors can have promised: an election
             takes longer than two clocks can differ.
     """
