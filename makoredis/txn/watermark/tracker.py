@@ -25,9 +25,11 @@ from makoredis.txn.watermark.messages import Watermark
 from makoredis.txn.watermark.vectors import Vector, WireVector, join_into
 
 FACTS_MAX: Final = 100
-"""How many of a shard's leaderships are remembered however long ago they ended."""
+"""For this many of a shard's latest epochs, a node remembers the timestamp at which each ended, however long ago that
+was."""
 FACTS_KEEP_US = 600_000_000
-"""The ends of older leaderships are remembered for this many microseconds: ten minutes."""
+"""Beyond a shard's last `FACTS_MAX` epochs, the timestamp at which an epoch ended is remembered for this many
+microseconds: ten minutes."""
 _NO_FACTS: Final[list[ClosedEpochs]] = []
 
 
@@ -37,42 +39,50 @@ class Knowledge:
     def __init__(self, shards: Sequence[int], authority: Authority | None = None) -> None:
         self.shards = tuple(shards)
         self.authority = Authority() if authority is None else authority
-        """Collects the lowest version of users and definitions that each log accepts. A node has one for all its
-        groups."""
+        """Tracks the version of the users, functions and other definitions below which each shard refuses requests, so
+        that a deleted user cannot write. All consensus groups of a node share this object."""
         self.watermarks: dict[int, tuple[int, int]] = {}
         """By shard, its latest known epoch and that epoch's watermark."""
         self.closed: dict[int, list[ClosedEpochs]] = {}
-        """By shard, the known ends of its epochs. They do not overlap, and have no particular order."""
+        """By shard, the timestamps at which its past epochs ended. The records cover separate ranges of epochs, and
+        have no particular order."""
         self._last_closed: dict[int, int] = {}
         """By shard, the latest epoch that is known to have ended. Nearly every dependency is on a later one."""
         self.may_lack_ends = False
-        """Whether a shard has had so many leaderships that its announcements may leave some out."""
+        """Whether a shard has had so many epochs that its leader's announcements may leave out where the oldest
+        ended."""
         self.proven: Vector = {}
-        """Dependencies that a checkpoint or a log has shown to be satisfied. They do not count for `W`."""
+        """By shard and epoch, a timestamp that a checkpoint or a log has shown to be durable. It satisfies vectors as a
+        watermark does, but does not raise the global watermark."""
         self.version = 0
         """A counter that rises whenever this knowledge grows, so that callers can skip a check if it has not."""
         self.facts_version = 0
-        """A counter that rises with each newly learned end of an epoch."""
+        """A counter that rises whenever this node learns where an epoch ended. Only then can a transaction become void,
+        so callers skip that check otherwise."""
         self.global_ts = 0
         """`W`, the lowest watermark: every shard's log is complete and committed up to this timestamp."""
         self.applied_ts = 1 << 61
-        """The lowest timestamp of this node's replicas, which the snapshot keeps up to date."""
+        """The timestamp up to which all of this node's replicas have applied their logs. The snapshot keeps it up to
+        date."""
         self.highest_ts = 0
         """The highest watermark of any shard."""
         self.logged_ts = 0
-        """How far `W` has to get to show what is committed in this node's replicas."""
+        """The timestamp that the lowest watermark of all shards has to reach before this node's snapshot can show every
+        transaction that its replicas know to be committed."""
         self.set_version = 0
-        """The version of the shard set from which `shards` was taken."""
+        """The version of the cluster's list of shards from which `shards` was taken."""
         self.heard_version = 0
-        """The highest version of the shard set that is known to exist."""
+        """The highest version of the cluster's list of shards that this node has heard of. It may not have that list
+        yet."""
 
     @property
     def is_outdated(self) -> bool:
-        """Whether there may be shards that are not among `shards`."""
+        """Whether this node has heard of a newer list of shards than its own, so that it may not know every shard."""
         return self.heard_version > self.set_version
 
     def note_version(self, version: int) -> None:
-        """Records that the cluster's list of shards has reached this version.
+        """Records that a newer list of shards may exist. Until this node has that list, the global watermark, which is
+        the lowest of all shards' watermarks, stands still.
 
         If a watermark came with the version, call this before `advance`. Otherwise the global watermark could rise
         without counting a shard that was just added.
@@ -81,8 +91,8 @@ class Knowledge:
             self.heard_version = version
 
     def change_shards(self, shards: Sequence[int], version: int) -> None:
-        """Computes `W` over these shards from now on. What is known of other shards stays, because vectors may name
-        them."""
+        """Takes a new list of shards, whose lowest watermark is the global watermark from now on. What is known of
+        other shards stays, because vectors may name them."""
         self.shards, self.set_version = tuple(shards), version
         self.note_version(version)
         self._raise_global()
@@ -117,12 +127,13 @@ class Knowledge:
         self.global_ts = lowest or self.global_ts
 
     def raise_global(self, ts: int) -> None:
-        """Raises `W` to a value that this node stored in a checkpoint before its start."""
+        """Raises the global watermark, the lowest of all shards, to a value that this node stored in a checkpoint
+        before its start."""
         self.global_ts = max(self.global_ts, ts)
         self.version += 1
 
     def prove(self, vector: Vector) -> None:
-        """Records that a checkpoint or a log has shown these dependencies to be satisfied."""
+        """Records that a checkpoint or a log has shown everything in this vector to be durable."""
         if not self.is_satisfied(vector):
             join_into(self.proven, vector)
             self.version += 1
@@ -134,7 +145,8 @@ class Knowledge:
         return {origin: ts for origin, ts in vector.items() if self._find(*origin) is None}
 
     def still_needed(self, facts: Iterable[ClosedEpochs]) -> list[ClosedEpochs]:
-        """Returns those of these epoch ends that are recent enough for a transaction to depend on them."""
+        """Returns those of these records of where epochs ended that must be kept, because an undecided transaction may
+        still depend on such an epoch."""
         by_shard: dict[int, list[ClosedEpochs]] = {}
         for fact in sorted(facts, key=_first):
             by_shard.setdefault(fact.shard, []).append(fact)
@@ -148,13 +160,13 @@ class Knowledge:
         ]
 
     def forget(self) -> None:
-        """Drops the epoch ends that are too old for any transaction to depend on them."""
+        """Drops the records of where epochs ended that are too old for any undecided transaction to need them."""
         for shard, facts in self.closed.items():
             if len(facts) > FACTS_MAX:
                 self.closed[shard] = self.still_needed(facts)
 
     def learn(self, facts: Iterable[ClosedEpochs]) -> bool:
-        """Records epoch ends from an announcement or a log. Returns whether any is new.
+        """Records the timestamps at which epochs ended, from an announcement or a log. Returns whether any is new.
 
         Raises: Fatal if one contradicts what is known: then two majorities have committed different logs.
         """
@@ -173,7 +185,7 @@ class Knowledge:
         return is_new
 
     def lacks_end(self, shard: int, epoch: int) -> bool:
-        """Returns whether an epoch is over, and its end is not known."""
+        """Returns whether an epoch is known to be over, but this node does not know at which timestamp it ended."""
         return epoch <= self._last_closed.get(shard, -1) and self._find(shard, epoch) is None
 
     def _find(self, shard: int, epoch: int) -> ClosedEpochs | None:
@@ -193,8 +205,8 @@ class Knowledge:
         return all(self.is_durable(origin[0], origin[1], ts) for origin, ts in vector.items())
 
     def strike_satisfied(self, awaited: WireVector) -> bool:
-        """Removes satisfied dependencies from a list, so that they are not checked again. Returns whether none is
-        left."""
+        """Removes dependencies that have become durable from the end of a list, so that they are not checked again.
+        Returns whether none is left."""
         while len(awaited) > 0:
             shard, epoch, ts = awaited[-1]
             if not self.is_durable(shard, epoch, ts):
@@ -223,7 +235,8 @@ class Knowledge:
         return False
 
     def any_broken(self, dependencies: WireVector) -> bool:
-        """Like `is_broken`, for a vector in the form of a message or a log record."""
+        """Whether these dependencies name work that a failover has lost. It is `is_broken` for a vector in the form of
+        a message or a log record."""
         for shard, epoch, ts in dependencies:
             fact = self._find(shard, epoch)
             if fact is not None and ts > fact.final_ts:
@@ -235,8 +248,8 @@ class Knowledge:
         return ts <= self.global_ts or self.is_satisfied(vector) or self.is_broken(vector)
 
     def open_part(self, vector: Vector) -> Vector:
-        """Returns the dependencies of a vector that are not satisfied: those that are still awaited, and those that are
-        broken."""
+        """Returns the dependencies of a vector that are not known to be durable: those that are still awaited, and
+        those that a failover has lost."""
         return {origin: ts for origin, ts in vector.items() if not self.is_durable(origin[0], origin[1], ts)}
 
 
