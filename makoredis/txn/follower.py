@@ -91,8 +91,11 @@ class Snapshot:
         return local is not None and local.ts >= self.ts and shard not in self.absent and shard not in self.outvoted
 
     def tick(self, now: float) -> None:
-        """Notes which committed transactions have waited too long for the other shards' watermarks. `now` is in
-        monotonic seconds. Call `advance` next, which applies them."""
+        """Notes which committed transactions have waited too long for the other shards' watermarks.
+
+        `now` is in monotonic seconds. Call `advance` next, which applies those of them that are known to be final, and
+        skips the void ones.
+        """
         self.is_behind |= any(local.ts < min(self.ts, local.complete_to) for local in self.local.values())
         self.knowledge.applied_ts = min([self.knowledge.global_ts, *[local.ts for local in self.local.values()]])
         marks = self._marks

@@ -8,7 +8,8 @@ client wait for something that only another needs:
 * A transaction that only publishes is not logged where no peer or feed consumer could read it.
 * Requests on the fast path that depend on nothing pending are one transaction, ahead of the others.
 * Requests behind the same queued cross-shard transactions get one place in the shard's order, and run together there.
-* A request that borrows keys of other shards becomes a *guest* (`crossshard.home_last`).
+* A request over several shards, such as a script, may be sent to the leader of its hottest key. It waits there as a
+  *guest* until the other shards have lent it their keys (`crossshard.home_last`).
 * A request that has to wait, for a lock or a lease, or that cannot share a transaction, goes to the shard's
   `Participant`, which runs it later through the same loop (`performing`).
 """
@@ -211,7 +212,10 @@ class Leader:
             batch.turn_away()
 
     def run(self, batch: Batch) -> None:
-        """Runs a batch. Each request either gets a result, or is returned to its node for a retry."""
+        """Runs a batch. Each request gets a result, now or later, or is returned to its node for a retry.
+
+        A late duplicate is dropped.
+        """
         if self._is_outdated(batch):
             rare_branch("authority: a batch is outdated")
             batch.refuse()
@@ -261,8 +265,11 @@ class Leader:
         return participant is not None and participant.floor.refuses(batch.authority)
 
     def _run_others(self, participant: Participant, batch: Batch, others: list[Request], writes: list[Request]) -> None:
-        """Runs a batch's `writes`, which need nothing special, and its `others`, which may have to wait for a lock, a
-        queued transaction or another shard. Requests share a transaction only if they wait for the same things."""
+        """Runs what is left of a batch after the reads that wait for nothing.
+
+        Those are the plain `writes`, and the `others`, which may have to wait for a pending write, a lock, a queued
+        transaction or another shard. Requests share a transaction only if they wait for the same things.
+        """
         in_place, order = participant.in_place, participant.order
         alone: list[Request] = []
         shared: list[Request] = []
@@ -327,8 +334,11 @@ class Leader:
             _hand_back(batch.of(returned))
 
     def _run_fast(self, participant: Participant, batch: Batch) -> list[Request]:
-        """Runs requests of the *fast path*, which their node has sent to all replicas at once to save a round trip, and
-        votes for them. Only those qualify that a new leader could repeat with the same result. Returns the others."""
+        """Runs requests of the *fast path*, which their node has sent to all replicas at once to save a round trip.
+
+        A request qualifies only if a new leader could repeat it with the same result, so no pending write, blocked
+        client or earlier request of this batch may use its keys. Returns the others, for the normal path.
+        """
         if participant.proposals.has_uncommitted_facts() or participant.space.config.notify_events:
             return batch.requests
         execution = self._begin(participant, is_write=True)

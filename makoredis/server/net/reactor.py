@@ -93,7 +93,7 @@ def _output_bytes_max(session: Session) -> int:
 
 
 class Stages:
-    """The hooks by which the reactor tells the rest of the server that a turn or a session begins or ends."""
+    """The hooks by which the reactor tells the server that a turn begins or ends, and has it open a session."""
 
     def begin_turn(self) -> None: ...
 

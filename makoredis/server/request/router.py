@@ -496,7 +496,11 @@ class Router:
             self._settle(member.session, member.verdict, {})
 
     def _settle(self, session: Session, verdict: Verdict, results: Mapping[int, bytes]) -> None:
-        """Retries or fails a request whose cross-shard transaction is not known to have committed."""
+        """Handles a request whose cross-shard transaction is not known to have committed.
+
+        It is retried if its keys have moved, or it was checked against outdated users, functions or settings. Otherwise
+        it fails, with an error that says whether it may have run.
+        """
         if verdict is Verdict.MOVED:
             self._send_on(session, results)
             return

@@ -650,8 +650,8 @@ class Coordinator:
         return max([vote.proposal_ts for vote in attempt.votes.values()])
 
     def _has_to_await(self, attempt: Attempt) -> bool:
-        """Whether a read-only transaction must keep its locks until the pending writes that it saw are final. It logs
-        no record, so later writers of its other keys would not know to wait for them (`PendingList.readers`)."""
+        """Returns whether a read-only transaction must keep its locks until what it saw is final. It must if it saw a
+        pending write that depends on another shard, because it logs nothing that passes this wait to later writers."""
         if not attempt.plan.is_read_only:
             return False
         return any(row[0] != vote.shard for vote in attempt.votes.values() for row in vote.vector)

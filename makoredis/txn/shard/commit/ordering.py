@@ -231,9 +231,12 @@ class Ordering:
         self.state.order.advance()
 
     def _strand(self, transaction: Undecided, place: Place) -> None:
-        """Handles a transaction that its coordinator has committed, but that cannot run here. A read is aborted. A
-        write keeps its keys locked, because other shards may have run it, until the end of the epoch voids it
-        everywhere."""
+        """Handles a transaction that its coordinator has committed, but that cannot run here.
+
+        Its timestamp ties with a conflicting one, or its part gave no result. A read is aborted. A write keeps its keys
+        locked, because other shards may have run it. The leader then ends its epoch (`in_doubt`), which voids the write
+        everywhere.
+        """
         rare_branch("order: a decided transaction cannot run")
         if transaction.prepare.is_read_only:
             self._abort(transaction)
