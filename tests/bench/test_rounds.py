@@ -69,8 +69,9 @@ def test_the_suite_alternates_and_reports_medians_of_three(monkeypatch, tmp_path
     monkeypatch.setattr(suite, "start_redis", start)
     monkeypatch.setattr(suite, "start_makoredis", start)
     monkeypatch.setattr(suite, "start_replicated_redis", partial(start, REPLICATED_REDIS))
-    for name in ("_measure_features", "_measure_memory", "_measure_collections", "_measure_followers", "_soak"):
-        monkeypatch.setattr(Suite, name, lambda *_: None)
+    for name in ("features", "memory", "collections", "followers", "many"):
+        monkeypatch.setattr(Suite, f"_measure_{name}", lambda *_: None)
+    monkeypatch.setattr(Suite, "_soak", lambda *_: None)
     monkeypatch.setattr(suite, "wait_until_quiet", lambda *_: events.append("wait"))
     monkeypatch.setattr(run, "_database", lambda _: SimpleNamespace(write=lambda *_: None))
     monkeypatch.setattr(run, "_measure", measure)

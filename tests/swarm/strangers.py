@@ -29,7 +29,7 @@ def stranger_for(owner: Any) -> Iterator[None]:
     may_copy = is_whole and all(len(each.state.configuration.voters) > 1 for each in node.cores().values())
     owner.kill()
     stranger = Process(world, member.settings)
-    stranger.owner = SimpleNamespace(plan=owner.plan, look=list)
+    stranger.owner = SimpleNamespace(plan=owner.plan, logins=[], look=list)
     if may_copy and member.rng.random() < 0.7:
         copy_into_another_cluster(member, stranger)
     else:

@@ -89,7 +89,7 @@ class Readers:
                 stack.enter_context(everything_cold())
             stack.callback(System.shut_down)  # it recounts the memory, which depends on the sizes
             placed = {"replication_factor": 3, "labels": in_turn(4)} if self.size > 3 else {}
-            placed["cluster_client_ports"] = {node: (7000 + node, 0) for node in range(1, self.size + 1)}
+            placed["ports"] = {(Port.CLUSTER, node): (7000 + node, 0) for node in range(1, self.size + 1)}
             self.world = World(rng.getrandbits(30), self.size, shards=self.shards, spreads_leaders=True, **placed)
             self.clock, self.world.message_us = self.world.clock, MS
             self.world.ask(1, "CONFIG SET stream-node-max-entries 4 maxmemory 1gb")
