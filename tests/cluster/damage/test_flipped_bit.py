@@ -395,10 +395,13 @@ def test_a_salvaged_log_agrees_with_the_other_shards_on_its_epochs(tmp_path):
 
 def test_salvage_reports_a_log_that_ends_before_the_workers_shard(tmp_path, capsys):
     with Commands(tmp_path) as commands:
-        node = commands.new().start("--workers", "2").ready()
-        wait_for(lambda: not node.status()["placement"]["moves"], "each worker has its shard")
-        node.client().mset(VALUES)
-        node.stop()
+        for _ in range(5):  # after a flush, the log would begin in the middle of the shard's move
+            node = commands.new().start("--workers", "2").ready()
+            wait_for(lambda node=node: not node.status()["placement"]["moves"], "each worker has its shard")
+            node.client().mset(VALUES)
+            node.stop()
+            if not any(node.data.glob("worker-2/db/*.ldb")):
+                break
         log = max(node.data.glob("worker-2/db/*.log"))
         content = log.read_bytes()
         log.write_bytes(content[: 7 + int.from_bytes(content[4:6], "little")])  # only the first record stays
