@@ -30,6 +30,9 @@ PREPARED_SOURCES: Final = 11
 WAY_BACK: Final = 11
 """A standby's mark can name the Redis that has taken over."""
 
+LOG_STARTS: Final = 11
+"""A leader's hello says where its logs start."""
+
 LEVEL_MAX: Final = 11
 """CONTRIBUTING.md says how to add a level."""
 

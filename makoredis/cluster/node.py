@@ -11,6 +11,7 @@ from typing import Final, Protocol
 
 from makoredis.base import console
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.levels import LOG_STARTS
 from makoredis.base.ports import PORT_KINDS, Port
 from makoredis.base.record import changed
 from makoredis.base.tls import Poller
@@ -27,7 +28,7 @@ from makoredis.cluster.group.quiescence import Quiescence
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.hosting.loader import GroupLoader, initialise, stored_shards
 from makoredis.cluster.hosting.local_replicas import LocalReplicas
-from makoredis.cluster.hosting.replay import replay
+from makoredis.cluster.hosting.replay import HearLogStarts, leave_out_replaced, log_starts, replay
 from makoredis.cluster.hosting.replay_marks import UNSYNCED_SECONDS, ReplayMarks, load_decided
 from makoredis.cluster.hosting.slot_gossip import SlotGossip
 from makoredis.cluster.hosting.summaries import ShardSummaries
@@ -176,7 +177,7 @@ class Node(Host):
 
     # -- starting
 
-    def load(self, progress: Progress) -> None:
+    def load(self, progress: Progress, hear: HearLogStarts | None) -> None:
         """Reads the checkpoints and the logs. A standalone node leads all its groups afterwards.
 
         Raises: StorageError when what is on the disk is not what was written.
@@ -213,7 +214,9 @@ class Node(Host):
         if self.durability is Durability.INTERVAL:
             self._choose_syncs()
         load_decided(self.store, shards.knowledge)
-        replay([each for each in self.keepers.checkpointers() if each is not checkpointer], progress)
+        if hear is not None and self.is_replicated and self.levels.active >= LOG_STARTS:
+            leave_out_replaced(self.keepers, self.jobs, hear, progress)
+        replay(self.keepers, progress)
         if not self.is_replicated:
             if not self.identity.is_admitted:  # it would wait for its own vote
                 place = str(self.store.directory.path / IDENTITY_FILE)
@@ -310,6 +313,7 @@ class Node(Host):
             hello, poller, self.inbox, self.identity, self.now, self.clocks, settings.tls,
             is_tls_optional=settings.is_tls_optional, delay_to=settings.delay_seconds_to,
             admits=self.clients.admits_peer,
+            log_starts=lambda: log_starts(self.keepers) if self.levels.active >= LOG_STARTS else {},
         )  # fmt: skip
         self.identity.begin(self.transport)
         self.transport.callers.listen(*settings.listen)
@@ -751,6 +755,7 @@ def open_node(
     progress: Progress,
     settings: NodeSettings,
     clients: Clients,
+    hear: HearLogStarts | None = None,
 ) -> Node:
     """Opens the data directory, migrates it if an earlier release wrote it, and loads what is in it.
 
@@ -773,7 +778,7 @@ def open_node(
         try:
             migrate(store, config, progress, has_peers=settings.is_replicated)
             node = Node(store, Durability(durability), databases, config, settings, clients)
-            node.load(progress)
+            node.load(progress, hear)
         except BaseException:  # the directory may be opened again, also by a program that embeds the node
             if node is None:
                 store.close()

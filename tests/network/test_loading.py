@@ -22,10 +22,10 @@ from tools.ports import free_ports
 SLOW_LOAD = """
 from makoredis.boot.start import serving
 open_node = serving.open_node
-def slowly(directory, durability, databases, config, progress, settings, clients):
+def slowly(directory, durability, databases, config, progress, settings, *others):
     progress("loading the checkpoint: 4,096 keys")
     sys.stdin.readline()
-    return open_node(directory, durability, databases, config, progress, settings, clients)
+    return open_node(directory, durability, databases, config, progress, settings, *others)
 serving.open_node = slowly
 """
 LATE_NAME = """

@@ -30,6 +30,7 @@ from makoredis.boot.setup import first_start
 from makoredis.boot.setup.decision import settings_to_open
 from makoredis.boot.start import collector
 from makoredis.boot.start.loading import Loading
+from makoredis.boot.start.log_starts import hear_log_starts
 from makoredis.boot.start.old_level import raise_old_level
 from makoredis.boot.start.peer_calls import READ_BYTES, STDIN
 from makoredis.boot.start.process import begin_log, go_on_alone, pid_file, stay_on, tell_others, tell_systemd, to_null
@@ -153,7 +154,10 @@ def start(
 
     def load(clients: Clients) -> Node:
         sized = replace(settings, write_buffer_bytes=_write_buffer_bytes(config))
-        node = open_node(directory, config.durability, config.databases, config.data, loading.report, sized, clients)
+        hear = None if settings.listen is None else partial(hear_log_starts, settings)
+        node = open_node(
+            directory, config.durability, config.databases, config.data, loading.report, sized, clients, hear
+        )
         undo.callback(node.close, saves=False)
         return node
 

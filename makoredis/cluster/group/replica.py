@@ -25,7 +25,7 @@ from makoredis.cluster.stored.page_store import PageStore
 from makoredis.cluster.topology.members import set_version_of
 from makoredis.cluster.topology.shard_set import METADATA
 from makoredis.consensus.core import Outgoing, RoleChange
-from makoredis.consensus.messages import Message
+from makoredis.consensus.messages import AppendRequest, Message
 from makoredis.consensus.raft import Raft
 from makoredis.consensus.reads import has_recent_quorum
 from makoredis.consensus.ready import Ready
@@ -142,6 +142,9 @@ class ShardReplica(LogOwner):
         """Of the latest shard set that is committed in this log."""
         self.is_silent = False
         """Whether it ignores its group: it is stopped, or must not take part yet (`hosting`)."""
+        self.is_unreplayed = False
+        """Whether the start has left out the replay of its log. It then votes, but takes no new entry, and only
+        `hosting.replay` applies the old ones."""
         self.is_active = False
         """Whether the end of this turn includes it (`Shards.end_turn`)."""
         self.pages = pages
@@ -240,7 +243,7 @@ class ShardReplica(LogOwner):
         new.advance_to(self.snapshot.ts, self.snapshot.knowledge)
         self.snapshot.local[self.shard] = new
         old.space.release()
-        self.applied_index = metadata.index
+        self.applied_index, self.is_unreplayed = metadata.index, False
         self.log_size.clear()
         self._log(f"installed a snapshot from the leader, up to entry {metadata.index}")
 
@@ -298,8 +301,12 @@ class ShardReplica(LogOwner):
 
     def step(self, sender: NodeId, message: Message) -> None:
         self.announce()
-        if not self.is_silent:
+        if not self.is_silent and not (self.is_unreplayed and self._may_extend_log(message)):
             super().step(sender, message)
+
+    def _may_extend_log(self, message: Message) -> bool:
+        """With new entries, a replica that has yet to replay would fill its memory, and might be handed the lead."""
+        return type(message) is AppendRequest and message.previous_index <= self.core.state.log.last_index
 
     def tick(self, elapsed: int) -> None:
         """So many ticks of the core have passed."""
@@ -373,7 +380,7 @@ class ShardReplica(LogOwner):
         if fast is not None:
             fast.is_stirred = False
         is_due = self.is_leader and self.participant is None and self.applied_index >= self._serves_from
-        if is_due and (fast is None or fast.is_prepared()) and self._may_take_over():
+        if is_due and not self.is_unreplayed and (fast is None or fast.is_prepared()) and self._may_take_over():
             self._take_over()
 
     def _may_take_over(self) -> bool:
@@ -511,7 +518,7 @@ class ShardReplica(LogOwner):
         if ready.role_change is not None:
             self._change_role(ready.role_change)
         self._carry_out(ready)
-        if ready.committed:
+        if ready.committed and not self.is_unreplayed:
             self.take_committed(ready.committed)
         if ready.read_states or ready.failed_reads:
             self._confirmed(ready)

@@ -58,7 +58,7 @@ class ReplayMarks:
         groups = shards.replicas.values()
         log_bytes = sum(group.log_size.bytes for group in groups)
         self._log_bytes = min(self._log_bytes, log_bytes)
-        if log_bytes > self._log_bytes + self._mark_bytes:
+        if log_bytes > self._log_bytes + self._mark_bytes and not any(group.is_unreplayed for group in groups):
             self._log_bytes = log_bytes
             commits = [(group, group.applied_index) for group in groups if not group.commit_age_seconds]
             self._aging.append((now, commits, self._decided_ops(shards)))

@@ -121,6 +121,8 @@ class Hello(Wire, tag=1):
     """Where clients reach its Sentinel, without and with TLS; 0: nowhere."""
     states_settings: bool = False
     """Whether its files state users or shared parameters, so that `StatedSettings` follow."""
+    log_starts: dict[int, int] = field(default_factory=dict)
+    """By shard that the caller leads, an index. A follower whose log ends before it gets a snapshot."""
 
 
 class Consensus(Wire, tag=2):

@@ -156,6 +156,7 @@ class Transport:
         is_tls_optional: bool = False,
         delay_to: Callable[[NodeId], float] = _no_delay,
         admits: Callable[[socket.socket], bool],
+        log_starts: Callable[[], dict[int, int]] = dict,
     ) -> None:
         """
         Args:
@@ -163,6 +164,7 @@ class Transport:
             now: monotonic seconds.
             tls: None: nodes speak in the clear.
             admits: judges the other end of a connection, if the nodes have no secret.
+            log_starts: returns that field of the hello for each call.
         """
         self.hello = hello
         self.poller = poller
@@ -192,6 +194,7 @@ class Transport:
         """Peers that have taken or sent a part of a long message since `take_moving`."""
         self.lost_at = -inf
         """A connection to a peer last failed at this time."""
+        self.log_starts = log_starts
         self._admits = admits
         self.callers = Callers(self, receiver, admits)
 
@@ -626,6 +629,7 @@ class Transport:
     def _queue_hello(self, link: _Link, secret: bytes) -> None:
         link.credentials, clock_us = self.identity.credentials_for(link.node), self.clocks.wall_us()
         hello = changed(self.hello, clock_us=clock_us, called=link.node, credentials=link.credentials, secret=secret)
+        hello = changed(hello, log_starts=self.log_starts())
         link.queue.append((0.0, encode_command([encode_peer_message(hello)])))
 
     def _prove(self, link: _Link, sock: socket.socket, call: Call) -> None:

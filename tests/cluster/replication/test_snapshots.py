@@ -122,6 +122,33 @@ def test_a_follower_behind_the_log_gets_a_snapshot(tmp_path: Path) -> None:
         wait_for(lambda: keys_of(victim) == 5205, "the restarted follower has everything")
 
 
+def test_a_follower_does_not_replay_a_log_that_a_snapshot_replaces(tmp_path: Path) -> None:
+    def is_cut_behind(victim: Node, index: int) -> bool:
+        others = [node for node in cluster.nodes if node is not victim]
+        write(others[0], 1000, 500)
+        for node in others:
+            with node.client() as client:
+                client.save()
+        return are_cut(others, index + 2)
+
+    def returns_without_replay() -> bool:
+        """On a busy machine, the leader's call may come too late for one start."""
+        victim = cluster.followers()[0]
+        for _ in range(3):  # a node stores a commit index only when that is some time old
+            write(victim, 0, 500)
+            time.sleep(0.3)
+        known = int(victim.info("raft")["raft_last_index"])
+        victim.kill()
+        wait_for(lambda: is_cut_behind(victim, known), "the log is cut")
+        victim.start()
+        wait_for(lambda: snapshots_installed(victim) >= 1, "the snapshot is installed")
+        assert len(cluster.wait_equal()) == 1000
+        return "the log is not replayed" in victim.output()
+
+    with Cluster(tmp_path, log_keep_bytes=20_000).start() as cluster:
+        wait_for(returns_without_replay, "a start leaves out its replay", 180)
+
+
 def test_a_follower_that_missed_little_gets_the_log(tmp_path: Path) -> None:
     with Cluster(tmp_path, checkpoint_log_bytes=20_000).start() as cluster:
         victim = cluster.followers()[0]

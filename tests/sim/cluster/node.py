@@ -75,6 +75,8 @@ class Process:
         self.durability = "sync"
         self.parameters: dict[str, str] = {}
         """Set at each start."""
+        self.hear_log_starts: Any = None
+        """Stands for a start's wait for the leaders' calls; None: no leader calls."""
         self.lines: list[str] = []
         """Its log."""
         self.error: AssertionError | None = None
@@ -100,7 +102,7 @@ class Process:
         load = partial(
             open_node, self.folder, self.durability, config.databases, config.data, self.lines.append, settings
         )
-        self.server: Any = Server(config, load)
+        self.server: Any = Server(config, partial(load, hear=self.hear_log_starts))
         self.node: Any = self.server.node
         System.install()
         self.is_up = True
