@@ -5,6 +5,8 @@ keys that have been awake longest, down to that number. Keys that have never res
 idle node. With `unpacked-keys 0` each turn begins with all keys at rest.
 
 During a bulk load and in a full cache, a new key would rest again before its next use. So it goes straight into a page.
+It then pushes no other key out of the queue, so the keys that wait there rest when that begins. Or they would keep
+Python from reusing the memory between them.
 
 The count for `maxmemory` has a fixed *reserve* for awake keys, and falls only by what packing saves beyond it. The keys
 that reads wake have to fit into the reserve. Keys that have never rested are packed before any key is evicted or any
@@ -58,6 +60,8 @@ class Packer:
         """When the growth was last measured, and the number of keys then."""
         self._was_full = False
         """Whether keys had to be packed for `maxmemory` since then."""
+        self._drains = False
+        """Whether all keys that have never rested have to do so now."""
         self._dictionaries: set[int] = set()
         """The checksums of the dictionaries at the last tick; empty before the first."""
 
@@ -93,8 +97,10 @@ class Packer:
         """Decides whether new keys go straight into pages. With cold values, `may_rest` has to see each one."""
         now_ms, (then_ms, count_before), config = self._clock.steady_ms, self._counted, self._config
         is_growing = (key_count - count_before) * FRESH_MS >= config.unpacked_keys // FRESH_SHARE * (now_ms - then_ms)
+        takes_new = (is_growing or self._was_full) and not config.cold_values
         for _, resting in self._packing():
-            resting.takes_new = (is_growing or self._was_full) and not config.cold_values
+            self._drains |= takes_new and not resting.takes_new
+            resting.takes_new = takes_new
         self._counted, self._was_full = (now_ms, key_count), False
 
     def _save_dictionaries(self) -> None:
@@ -152,7 +158,7 @@ class Packer:
             self._rest(max(packing, key=lambda pair: pair[1].woken_bytes)[0], STEP_KEYS, is_fresh=False)
             return True
         database, resting = max(packing, key=lambda pair: pair[1].fresh_count)
-        if resting.fresh_count > 0 and self._is_idle():
+        if resting.fresh_count > 0 and (self._drains or self._is_idle()):
             self._has_packed_fresh |= resting.fresh_count > SHRINK_KEYS
             self._rest(database, STEP_KEYS, is_fresh=True)
             return True
@@ -163,7 +169,9 @@ class Packer:
             database = max(packing, key=lambda pair: pair[1].woken_count)[0]
             self._rest(database, min(excess, STEP_KEYS), is_fresh=False)
             return True
-        return any(database.offer_more(4 * STEP_KEYS) for database, _ in packing)
+        has_offered = any(database.offer_more(4 * STEP_KEYS) for database, _ in packing)
+        self._drains &= has_offered
+        return has_offered
 
     def _rest(self, database: Database, count: int, *, is_fresh: bool) -> None:
         database.rest(count, self._clock.now_ms, is_fresh, self._config)

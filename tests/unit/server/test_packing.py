@@ -1,5 +1,6 @@
 """What packing must not do to a node: keep the uses of deleted keys, make idle keys look used, or wake all keys."""
 
+from itertools import count
 from random import Random
 from types import SimpleNamespace
 
@@ -11,7 +12,7 @@ from makoredis.data.effects import Delete, SetString
 from makoredis.data.encoding import decode_value
 from makoredis.data.keyspace import Keyspace
 from makoredis.server.execute.values import fetch
-from makoredis.server.memory import eviction
+from makoredis.server.memory import eviction, packing
 from makoredis.server.memory.packing import STEP_KEYS, Packer
 
 NOW_MS = 1_800_000_000_000
@@ -117,16 +118,34 @@ def test_new_keys_go_straight_into_pages_only_while_they_would_soon_rest():
     space, packer, clock = node_with(KEYS)
     space.config.unpacked_keys, resting = 400, space.by_id[0].begin_packing()
 
-    def takes_new_after(count):
-        for _ in range(count):
+    def takes_new_after(added):
+        for _ in range(added):
             SetString(0, b"new:%d" % space.key_count(), b"value").apply(space)
         clock.steady_ms += 1000
         pack(packer)
         return resting.takes_new
 
-    assert [takes_new_after(count) for count in (0, 19, 20, 0)] == [True, False, True, False]
+    assert [takes_new_after(added) for added in (0, 19, 20, 0)] == [True, False, True, False]
     space.config.maxmemory_bytes = 1 << 20
     packer.relieve(1, 1.0, 0)
     assert [takes_new_after(0), takes_new_after(0)] == [True, False]
     space.config.cold_values = True
     assert not takes_new_after(100)
+
+
+def test_the_keys_that_wait_to_rest_do_not_outlast_the_beginning_of_a_load(monkeypatch):
+    """No later key would push them out, and their scattered objects would keep Python's free memory from other uses."""
+    monkeypatch.setattr(packing, "SHRINK_KEYS", 100)
+    space, packer, clock = node_with(KEYS)
+    space.config.unpacked_keys, database, versions = 800, space.by_id[0], count()
+    packer._version = lambda: next(versions)  # the node is never idle
+    for key in KEYS:
+        database.set_deadline(key, 2 * NOW_MS)
+    clock.steady_ms += 1000
+    pack(packer)
+    assert database.resting.takes_new and packer.packed_count() == len(KEYS) and len(database._schedule) == 0
+    for key in KEYS[:100]:
+        database.put(b"new" + key, b"value")
+    clock.steady_ms += 1000
+    pack(packer)
+    assert database.resting.takes_new and database.resting.fresh_count == 100
