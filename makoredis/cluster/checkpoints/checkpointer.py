@@ -343,8 +343,9 @@ class ShardCheckpointer:
         self.cleaner.has_deleted_state = size > DEAD_BYTES_MIN
 
     def free(self) -> bool:
-        """Takes one step in freeing large values. Returns whether there was one."""
+        """Takes one step in freeing large values and tables. Returns whether there was one."""
         space = self.state().space
+        self.state().written.disposal = self.disposal
         databases = space.by_id if space.by_id[0].disposal is not self.disposal else []
         for database in databases if space.staged is None else [*databases, space.staged]:
             database.disposal = self.disposal

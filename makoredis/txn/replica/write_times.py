@@ -19,6 +19,7 @@ from collections.abc import Iterable
 from itertools import chain, repeat
 from typing import Any, Final
 
+from makoredis.data.disposal import LENGTH_MIN, Disposal
 from makoredis.data.effects import AssignSlots, Delete, Effect, ExchangeDatabases, FlushDatabase
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import POSITION_MAX, SLOT_TABLE_DB, position_of
@@ -68,6 +69,7 @@ class WriteTimes:
         "_latest",
         "_old",
         "_old_bytes",
+        "_old_latest",
         "_runs",
         "_runs_first",
         "_runs_last",
@@ -78,9 +80,11 @@ class WriteTimes:
         "_young",
         "_young_bytes",
         "_young_count",
+        "_young_latest",
         "bytes_max",
         "copied",
         "definitions",
+        "disposal",
         "emptied",
         "floor",
         "has_exchanged",
@@ -106,6 +110,10 @@ class WriteTimes:
         self._watched_bytes = 0
         self._young_bytes = self._old_bytes = 0
         self._young_count = 0
+        self._young_latest = self._old_latest = 0
+        """The highest timestamp in each generation."""
+        self.disposal: Disposal | None = None
+        """Takes the large generations that are forgotten; None: they are freed at once."""
         self.bytes_max = 1 << 60
         """Of both generations together."""
         self._latest = 0
@@ -303,7 +311,7 @@ class WriteTimes:
                 db = -1
                 continue
             if effect.db != db:
-                db = effect.db
+                db, self._young_latest = effect.db, max(self._young_latest, ts)
                 times = self._young.get(db) or self._young.setdefault(db, {})
                 changed = None if self._changed is None else self._changed.get(db) or self._changed.setdefault(db, {})
             previous = times.get(key, -1)
@@ -334,10 +342,16 @@ class WriteTimes:
     def _age(self) -> None:
         self._exchange = None
         self._watched = self._watched_now()
-        if self._old:
-            self.floor = max(self.floor, *[max(times.values(), default=0) for times in self._old.values()])
+        self.floor = max(self.floor, self._old_latest)
+        self._dispose(self._old)
         self._old, self._young, self._young_count = self._young, {}, 0
         self._old_bytes, self._young_bytes = self._young_bytes, 0
+        self._old_latest, self._young_latest = self._young_latest, 0
+
+    def _dispose(self, generation: dict[int, dict[bytes, int]]) -> None:
+        """Freeing a full generation at once would stop the node for 20 ms."""
+        if self.disposal is not None and _count(generation) >= LENGTH_MIN:
+            self.disposal.add(generation)
 
     def memory_bytes(self) -> int:
         """About what both generations take."""
@@ -355,8 +369,10 @@ class WriteTimes:
     def forget(self, ts: int) -> None:
         """All keys count as written at `ts`."""
         self._exchange, self._watched = None, {}
+        self._dispose(self._old)
+        self._dispose(self._young)
         self._young, self._old, self._runs, self._changed = {}, {}, [], None
-        self._young_bytes = self._old_bytes = self._young_count = 0
+        self._young_bytes = self._old_bytes = self._young_count = self._young_latest = self._old_latest = 0
         self.floor = max(self.floor, ts)
 
     # -- what a checkpoint has to write

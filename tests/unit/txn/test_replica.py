@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from makoredis.base.record import wire_encode
+from makoredis.data.disposal import LENGTH_MIN, STEP_ITEMS, Disposal
 from makoredis.data.effects import ExchangeDatabases, FlushDatabase, ListPush
 from makoredis.data.keyspace import Keyspace
 from makoredis.txn.dedup.records import RequestRecord
@@ -286,6 +287,19 @@ def test_forgotten_writes_count_as_later(monkeypatch: pytest.MonkeyPatch) -> Non
     assert times.of(0, b"1") == times.of(0, b"never") == times.floor == 6
     times.note([FlushDatabase(0)], 20)
     assert times.of(0, b"9") == 20 and len(times) == 0
+
+
+@pytest.mark.parametrize("is_flushed", [False, True])
+def test_a_large_generation_of_writes_is_freed_in_steps(is_flushed: bool) -> None:
+    times, disposal = WriteTimes(), Disposal()
+    times.disposal = disposal
+    times.note([ListPush(0, b"%d" % number, False, [b"x"]) for number in range(LENGTH_MIN)], 7)
+    times.note([ListPush(1, b"late", False, [b"x"])], 5)
+    if is_flushed:
+        times.note([FlushDatabase(0)], 7)
+    times.shrink_to(0)
+    assert len(times) == 0 and times.floor == 7
+    assert len(list(iter(disposal.step, False))) >= LENGTH_MIN // STEP_ITEMS
 
 
 def test_a_dependent_record_is_written_with_its_vector() -> None:
