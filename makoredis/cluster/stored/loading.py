@@ -11,6 +11,7 @@ from makoredis.data.cold import marker_for, marker_of_row, marker_of_summary
 from makoredis.data.damage import decode_or_mark, marker_of, put_content
 from makoredis.data.effects import ExchangeDatabases
 from makoredis.data.keyspace import Database, Keyspace
+from makoredis.data.page_gaps import close_gaps
 from makoredis.data.sizes import VALUE_BYTES_MIN
 from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY, SlotTable
 from makoredis.storage.blocks import BLOCK, head_of
@@ -215,6 +216,9 @@ def load_replica(
     replica = loader.replica(knowledge)
     while space.pack_loaded():
         continue
+    for database in space.packing():
+        if database.resting is not None:
+            close_gaps(database.resting.table)
     return replica
 
 
