@@ -1,8 +1,5 @@
 """Adds up what the keys of a load will take on the nodes, by the formula that these count with."""
 
-from array import array
-from collections import Counter
-
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.copying.loader.requests import content_bytes
 from makoredis.data.resting.keys import RestingKeys
@@ -19,7 +16,7 @@ class Sizes:
     """Of the keys that a load adds."""
 
     def __init__(self) -> None:
-        self.slot_bytes = array("Q", bytes(8 * SLOT_COUNT))
+        self.slot_bytes = [0] * SLOT_COUNT
         """About what they take on disk, by slot."""
         self.largest_bytes = 0
         self.unpaged_bytes_max = 0
@@ -50,12 +47,13 @@ class Sizes:
             self.saved_bytes += _SAMPLED_EVERY * self._sample.estimate_saving(keys[at], values[at], deadlines[at])
         self._count += len(keys)
         self._name_bytes += USE_BYTES * len(keys) + name_bytes + DEADLINE_BYTES * deadline_count
-        self._value_bytes += sum(map(memory_bytes, values))
+        self._value_bytes += sum([memory_bytes(value) for value in values])
         self.has_deadlines |= deadline_count > 0
-        size = _FRAMING_BYTES + (name_bytes + sum(map(stored_bytes, values))) // max(1, len(keys))
+        size = _FRAMING_BYTES + (name_bytes + sum([stored_bytes(value) for value in values])) // max(1, len(keys))
         self.largest_bytes = max(self.largest_bytes, size)
-        for slot, count in Counter(slots).items():
-            self.slot_bytes[slot] += size * count
+        slot_bytes = self.slot_bytes
+        for slot in slots:
+            slot_bytes[slot] = slot_bytes[slot] + size
 
     @property
     def key_bytes(self) -> int:
