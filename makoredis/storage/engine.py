@@ -71,7 +71,7 @@ OPEN_FILES_MAX = 74
 TABLE_BYTES = 2 << 20
 READ_OPEN_FILES_MAX, READ_TABLE_BYTES = 1000, 8 << 20
 """Where requests read rows: opening a table takes seven times as long as the read. LevelDB maps so many tables, which
-then need no descriptor."""
+then need no descriptor. A table is no larger than the write buffer, or each merge rewrites most of the next level."""
 BLOOM_BITS_PER_KEY = 10
 OP_OVERHEAD_BYTES: Final = 16
 """What an operation counts for in limits beside its key and value."""
@@ -448,7 +448,7 @@ class LevelDbEngine:
                 write_buffer_size=self._buffer_bytes,
                 lru_cache_size=BLOCK_CACHE_BYTES,
                 max_open_files=READ_OPEN_FILES_MAX if serves_reads else OPEN_FILES_MAX,
-                max_file_size=READ_TABLE_BYTES if serves_reads else TABLE_BYTES,
+                max_file_size=min(READ_TABLE_BYTES, self._buffer_bytes) if serves_reads else TABLE_BYTES,
                 bloom_filter_bits=BLOOM_BITS_PER_KEY,
                 compression=None,
             )

@@ -114,3 +114,16 @@ def test_a_closed_engine_has_no_size(tmp_path: Path) -> None:
     assert engine.memory_bytes() == engine.approximate_size(b"a", b"z") == 0
     with pytest.raises(StorageError):
         engine.get(b"a")
+
+
+def test_a_small_write_buffer_gets_small_tables_where_requests_read(tmp_path: Path) -> None:
+    """A table that holds most of a level overlaps most of the next one."""
+    engine = LevelDbEngine(tmp_path / "db", create=True, write_buffer_bytes=2 << 20, serves_reads=True)
+    try:
+        for number in range(100):
+            write(engine, [(b"%02d" % (number * 37 % 100), bytes(100_000))])
+        engine.compact()
+    finally:
+        engine.close()
+    sizes = [each.stat().st_size for each in (tmp_path / "db").glob("*.ldb")]
+    assert sum(sizes) >= 100 * 100_000 and max(sizes) < 3 << 20
