@@ -113,6 +113,13 @@ def encode_command(arguments: Sequence[bytes]) -> bytes:
     return _array(_RESP2_ENCODERS, arguments)
 
 
+def encode_command_ending(arguments: Sequence[bytes], last: memoryview) -> bytes:
+    """Encodes a request with one more argument, which is a part of a long string, and is copied only once."""
+    head = b"*%d\r\n%b$%d\r\n" % (len(arguments) + 1, b"".join([_bulk(each) for each in arguments]), len(last))
+    parts: list[bytes | memoryview] = [head, last, b"\r\n"]
+    return b"".join(parts)
+
+
 def _bulk(value: bytes | bytearray) -> bytes:
     length = len(value)
     if length < 1024:

@@ -315,7 +315,7 @@ class RequestParser:
         if self._bulk is None:
             self._bulk = BytesIO()
         wanted = self._bulk_length + 2 - self._bulk.tell()
-        self._bulk.write(data[pos : pos + wanted])
+        self._bulk.write(memoryview(data)[pos : pos + wanted])
         if self._bulk.tell() < self._bulk_length + 2:
             return _NEED_MORE
         self._bulk.truncate(self._bulk_length)

@@ -21,7 +21,7 @@ from zlib import crc32
 import msgspec
 
 from makoredis.base.record import Wire, field, wire_decoder, wire_encode
-from resp.encode import encode_command
+from resp.encode import encode_command_ending
 
 PIECE = b"piece"
 """How a frame begins that is one. No message does."""
@@ -89,7 +89,7 @@ class _Parcel:
         self.left -= len(data)
         gaps = [] if self.left else self.gaps
         head = PieceHead(self.number, self.left, self.is_value, gaps, self.is_lent, self.is_kept, self.checksum)
-        return encode_command([PIECE, wire_encode(head), bytes(data)])
+        return encode_command_ending([PIECE, wire_encode(head)], data)
 
 
 class Lanes:

@@ -7,7 +7,7 @@ from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.log.log_owner import Written
 from makoredis.cluster.net.batch_messages import BatchAnswered
-from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
+from makoredis.cluster.net.chunked_stream import AHEAD_BYTES, PIECE_BYTES
 from makoredis.cluster.net.messages import Consensus, PeerMessage, encode_long, encode_peer_message
 from makoredis.cluster.net.transport import Transport
 from makoredis.cluster.sending.held import Held
@@ -123,7 +123,7 @@ class Outbox:
         lane: Hashable = None
         if type(message) is AppendRequest:
             lane, entries = (_APPEND, shard), message.entries
-            if entries and len(entries[-1].payload) > AHEAD_BYTES:
+            if entries and len(entries[-1].payload) > min(PIECE_BYTES, AHEAD_BYTES):
                 head, payload = encode_long(shard, message)
                 transport.send_encoded(node, payload, head=head, lane=lane)
                 return

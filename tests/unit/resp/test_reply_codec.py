@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from resp.decode import ReplyError, ReplyParser, decode, split_array
-from resp.encode import encode, encode_command
+from resp.encode import encode, encode_command, encode_command_ending
 from resp.numbers import format_double
 from resp.replies import (
     NULL_ARRAY,
@@ -204,3 +204,8 @@ def test_a_large_string_may_arrive_in_pieces() -> None:
 def test_bytes_that_are_no_reply_are_refused(data: bytes) -> None:
     with pytest.raises(ReplyError):
         decode(data)
+
+
+@given(st.lists(st.binary(), max_size=3), st.binary(max_size=2000))
+def test_a_request_may_end_with_a_part_of_a_string(arguments: list[bytes], last: bytes) -> None:
+    assert encode_command_ending(arguments, memoryview(b"x" + last)[1:]) == encode_command([*arguments, last])
