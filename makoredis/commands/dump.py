@@ -25,7 +25,7 @@ KEY_EXISTS = ClientError("BUSYKEY Target key name already exists.")
 NOT_INTACT = ClientError("ERR DUMP payload version or checksum are wrong")
 BAD_FORMAT = ClientError("ERR Bad data format")
 _MODULE_TAG: Final = 0x6D
-LOADED_TAGS: Final = frozenset(b"s1234m")
+_LOADED_TAGS: Final = frozenset(b"s1234m")
 """The tags of `blocks.is_loadable`, whose decoders check what they read."""
 _OPTIONS: Final = {b"REPLACE": 0, b"ABSTTL": 0, b"IDLETIME": 1, b"FREQ": 1}
 
@@ -116,7 +116,7 @@ def _named_block(values: bytes, keys: list[bytes]) -> blocks.Block:
         block = blocks.decode_columns(values)
     except ValueError:
         raise BAD_FORMAT from None
-    if len(block.keys) != len(keys) or not LOADED_TAGS.issuperset(block.tags):
+    if len(block.keys) != len(keys) or not _LOADED_TAGS.issuperset(block.tags):
         raise BAD_FORMAT
     if min(block.deadlines) < 0 or max(block.deadlines) > INT64_MAX:
         raise ClientError("ERR Invalid TTL value, must be >= 0")

@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -13,6 +14,9 @@ import redis
 
 from makoredis.admin.tools import rdb_tool
 from makoredis.copying.from_redis import export, rdb_import
+from makoredis.copying.spool import BUFFER_BYTES
+from makoredis.data.config import DataConfig
+from makoredis.data.rdb.file import FileWriter
 from tests.cluster.processes import ServerProcess, wait_for
 from tests.forked_process import run_forked as run
 from tools.ports import free_ports
@@ -264,3 +268,30 @@ def test_an_export_uses_no_key(new_server, tmp_path, rights):
     assert [item.key for batch in rdb_import.batches_of(tmp_path / "dump.rdb") for item in batch] == [b"idle"]
     assert client.object("idletime", "idle") >= 1000
     assert ("cmdstat_dump" in client.info("commandstats")) == (len(rights) > 1)
+
+
+def dump_of(path, keys):
+    with path.open("wb") as file:
+        writer = FileWriter(file, DataConfig())
+        for db, key, value in keys:
+            writer.put(db, key, value, 0)
+        writer.finish()
+    return str(path)
+
+
+def test_an_import_needs_no_temporary_folder(client, makoredis_server, tmp_path, monkeypatch):
+    """A first start and `follow` load their files in the same way, and /tmp may be small or read-only."""
+    count = 2 * BUFFER_BYTES // 20_000
+    path = dump_of(tmp_path / "dump.rdb", [(0, b"%d" % n, b"%04d" % n * 5000) for n in range(count)])
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
+    assert rdb_tool.main(["import", path, "--port", str(makoredis_server.port)]) == 0
+    assert client.dbsize() == count and client.get("7") == b"0007" * 5000
+
+
+def test_a_taken_key_in_another_database_stops_an_import_before_it_writes(client, makoredis_server, tmp_path, capsys):
+    other = redis.Redis(port=makoredis_server.port, db=3)
+    other.set("taken", "old")
+    path = dump_of(tmp_path / "dump.rdb", [(0, b"new", b"1"), (3, b"taken", b"2")])
+    assert rdb_tool.main(["import", path, "--port", str(makoredis_server.port)]) == 1
+    assert "1 of the keys exist already" in capsys.readouterr().err
+    assert client.dbsize() == 0 and other.get("taken") == b"old"

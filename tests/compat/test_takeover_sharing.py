@@ -170,10 +170,8 @@ def test_the_keys_of_a_source_are_tracked(target):
 
 
 def test_replace_spares_a_key_that_another_source_writes_during_the_copy(target):
-    with (
-        closing(Target(address_of(target))) as client,
-        closing(Import(client, VALKEY, 0, replaces=True, is_whole=False)) as checked,
-    ):
+    with closing(Target(address_of(target))) as client:
+        checked = Import(client, VALKEY, 0, replaces=True, is_whole=False)
         target.client().set("text", "other")
         with pytest.raises(Failed, match="'text'"):
             checked.write()

@@ -8,7 +8,7 @@ import re
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing
+from contextlib import closing
 from pathlib import Path
 
 from makoredis.base.record import record
@@ -16,9 +16,7 @@ from makoredis.client.progress import Progress
 from makoredis.client.wire import BATCH_BYTES, BATCH_KEYS, READ_BYTES, Address, Failed, Refused, shown
 from makoredis.copying.from_redis.definitions import define, taken_entries, usable_entries
 from makoredis.copying.from_redis.export import libraries_of
-from makoredis.copying.loader.bulk import Item, entries_of, gathered
 from makoredis.copying.loader.copy_mark import CopyMark, checksum, is_empty
-from makoredis.copying.loader.file_keys import FileKeys
 from makoredis.copying.loader.load import Existing, Load, ending_with
 from makoredis.copying.loader.target import Target, as_dict
 from makoredis.data.rdb.file import Entry, FileFacts, Library, Section, read_file
@@ -61,10 +59,8 @@ def import_contents(
         marks: False for a private server, which has no clients.
     Raises: Failed, Refused, OSError.
     """
-    with (
-        closing(Target(address)) as target,
-        closing(Import(target, path, int(time.time() * 1000), replaces=replaces, is_whole=True)) as checked,
-    ):
+    with closing(Target(address)) as target:
+        checked = Import(target, path, int(time.time() * 1000), replaces=replaces, is_whole=True)
         overwrites = "which also overwrites what clients have written to these keys since"
         if not marks:
             checked.write()
@@ -83,23 +79,14 @@ class Import:
 
     def __init__(self, target: Target, path: Path, now_ms: int, *, replaces: bool, is_whole: bool) -> None:
         """Keys that have expired at `now_ms` are left out. If the file `is_whole`, no commands may follow in it."""
-        self._load = Load(target, Existing.OVERWRITTEN if replaces else Existing.REFUSED)
-        self._keys = FileKeys(path, now_ms)  # a file that cannot be opened gets the system's plain error
-        with ExitStack() as on_failure:
-            on_failure.callback(self.close)
-            self._check(path, replaces=replaces, is_whole=is_whole)
-            on_failure.pop_all()
-
-    def close(self) -> None:
-        self._keys.close()
-
-    def _check(self, path: Path, *, replaces: bool, is_whole: bool) -> None:
-        load, target, file = self._load, self._load.target, self._keys.file
-        with ending_with("nothing was imported"):
-            self.contents, sources = _inspect(load, path, self._keys)
-        file.seek(self.contents.facts.end)
-        if is_whole and not all(map(_PADDING, iter(lambda: file.read(READ_BYTES), b""))):
-            raise CommandsFollow(f"{path} has more data behind its keys, as an append-only file has")
+        self._path, self._now_ms = path, now_ms
+        self._load = load = Load(target, Existing.OVERWRITTEN if replaces else Existing.REFUSED)
+        with path.open("rb") as file:  # a file that cannot be opened gets the system's plain error
+            with ending_with("nothing was imported"):
+                self.contents, sources = _inspect(load, path, now_ms)
+            file.seek(self.contents.facts.end)
+            if is_whole and not all(map(_PADDING, iter(lambda: file.read(READ_BYTES), b""))):
+                raise CommandsFollow(f"{path} has more data behind its keys, as an append-only file has")
         self.library_codes, self.first_present = sources, load.first_present
         if not is_whole and load.first_present is None:  # a key that appears from now on may be another source's
             load.refuse_existing()
@@ -113,7 +100,7 @@ class Import:
             self._libraries = [(b"FUNCTION", b"LOAD", *[b"REPLACE"] * replaces, source) for source in sources]
             load.check([*self._libraries, *((b"MAKO", b"DEFINE", *each) for each in catalog.items())])
 
-    def write(self, prepare: Callable[[Entry], Entry] | None = None) -> None:
+    def write(self, prepare: Callable[[Entry], Entry] = lambda entry: entry) -> None:
         """Writes the definitions, and each key as `prepare` returns it."""
         load = self._load
         load.target.repeatable(lambda wire: define(wire, self.contents.catalog))
@@ -123,10 +110,7 @@ class Import:
             except Refused:  # an earlier attempt, or the import of another master, may have loaded it
                 if words[-1] not in libraries_of(load.target.wire()):
                     raise
-        items = self._keys.again()
-        if prepare is not None:
-            items = gathered(map(prepare, entries_of(items)), load.shard_of_slot)
-        load.write(load.requests(items))
+        load.write(load.requests(load.gathered(map(prepare, _entries_again(self._path, self._now_ms)))))
 
 
 def library_name(source: bytes) -> bytes:
@@ -134,31 +118,31 @@ def library_name(source: bytes) -> bytes:
     return found[1] if (found := _LIBRARY_NAME.match(source)) else b""
 
 
-def _inspect(load: Load, path: Path, keys: FileKeys) -> tuple[Contents, list[bytes]]:
+def _inspect(load: Load, path: Path, now_ms: int) -> tuple[Contents, list[bytes]]:
     """Reads the file to its checksum. Also returns the sources of its libraries."""
+    expired = left_out = 0
+    facts = FileFacts()
+    catalog: dict[bytes, bytes] = {}
+    sources: list[bytes] = []
     progress = Progress(sys.stderr, path.stat().st_size)
     try:
-        batch: list[Item] = []
-        began_at = 0
-        for item in keys.read(load.shard_of_slot):
-            batch.append(item)
-            if len(batch) >= BATCH_KEYS or keys.position - began_at >= BATCH_BYTES // 4:
-                load.inspect(batch)
-                batch, began_at = [], keys.position
-                progress.show(keys.position, f"{load.total:,} keys read")
-        load.inspect(batch)
+        for batch in batches_of(path, facts):
+            entries = [item for item in batch if isinstance(item, Entry)]
+            alive = [entry for entry in entries if not _is_expired(entry, now_ms)]
+            expired += len(entries) - len(alive)
+            sources += [item.source for item in batch if isinstance(item, Library)]
+            for item in batch:
+                if isinstance(item, Section):
+                    usable = usable_entries(item.content)
+                    catalog.update(usable)
+                    left_out += len(item.content.left_out) + len(item.content.entries) - len(usable)
+            load.inspect(load.gathered(alive))
+            progress.show(batch[-1].position, f"{load.total:,} keys read")
     except BadFormat as error:
         raise Failed(f"{path}: {error}") from None
     finally:
         progress.end()
-    left_out = 0
-    catalog: dict[bytes, bytes] = {}
-    for section in (each.content for each in keys.definitions if isinstance(each, Section)):
-        usable = usable_entries(section)
-        catalog.update(usable)
-        left_out += len(section.left_out) + len(section.entries) - len(usable)
-    sources = [each.source for each in keys.definitions if isinstance(each, Library)]
-    return Contents(load.total, keys.expired, len(sources), catalog, left_out, keys.facts), sources
+    return Contents(load.total, expired, len(sources), catalog, left_out, facts), sources
 
 
 def _check_free(load: Load, catalog: dict[bytes, bytes], sources: list[bytes]) -> None:
@@ -176,6 +160,16 @@ def _check_free(load: Load, catalog: dict[bytes, bytes], sources: list[bytes]) -
         raise Failed(f"{len(taken):,} function libraries exist already, the first is {shown(taken[0])} {remedy}")
 
 
+def _entries_again(path: Path, now_ms: int) -> Iterator[Entry]:
+    try:
+        for batch in batches_of(path):
+            for item in batch:
+                if isinstance(item, Entry) and not _is_expired(item, now_ms):
+                    yield item
+    except BadFormat as error:
+        raise Failed(f"{path} has changed: {error}") from None
+
+
 def batches_of(path: Path, facts: FileFacts | None = None) -> Iterator[list[_Item]]:
     """The items of a file, as many together as fit into a batch by number and by their bytes in the file."""
     batch: list[_Item] = []
@@ -190,3 +184,7 @@ def batches_of(path: Path, facts: FileFacts | None = None) -> Iterator[list[_Ite
                 batch, began_at = [], item.position
     if batch:
         yield batch
+
+
+def _is_expired(entry: Entry, now_ms: int) -> bool:
+    return 0 < entry.deadline_ms <= now_ms

@@ -7,7 +7,6 @@ They are sent as ordinary commands. A transaction is sent only when its EXEC has
 import re
 import sys
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import closing
 from pathlib import Path
 
 from makoredis.base.errors import printable
@@ -74,13 +73,13 @@ class HistoryWriter:
 
     def load(self, path: Path, *, before_keys: Callable[[], None] = lambda: None, replaces: bool) -> Contents:
         """Imports an RDB file. Raises: Failed, Refused, OSError."""
-        with closing(Import(self.target, path, 0, replaces=replaces, is_whole=False)) as checked:
-            if self.claim is not None:
-                self.claim.begin(path, checked.first_present)
-                self.libraries = SourceLibraries(checked.library_codes)
-                self.indexes = SourceIndexes(checked.contents.catalog)
-            before_keys()
-            checked.write(self._prepared)
+        checked = Import(self.target, path, 0, replaces=replaces, is_whole=False)
+        if self.claim is not None:
+            self.claim.begin(path, checked.first_present)
+            self.libraries = SourceLibraries(checked.library_codes)
+            self.indexes = SourceIndexes(checked.contents.catalog)
+        before_keys()
+        checked.write(self._prepared)
         if self.claim is not None:
             self.claim.show_keys()
         return checked.contents

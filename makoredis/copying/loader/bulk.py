@@ -5,12 +5,11 @@ from itertools import compress
 from typing import Final
 
 from makoredis.base.ids import SLOT_COUNT
-from makoredis.commands.dump import LOADED_TAGS
 from makoredis.data import blocks
-from makoredis.data.encoding import decode_apart, encode_packed
+from makoredis.data.encoding import decode_apart
 from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.rdb.file import Entry
-from makoredis.data.sizes import STRING_BYTES, memory_bytes
+from makoredis.data.sizes import memory_bytes
 from makoredis.data.slot_table import POSITION_MAX
 from makoredis.data.slots import slot_of
 from makoredis.data.values import Value
@@ -24,70 +23,25 @@ _ONE_SHARD = [0] * SLOT_COUNT
 
 
 class Bulk:
-    """Holds some keys of one database, in the columns of a block. A deadline of 0 means none."""
+    """Holds some keys of one database, by columns. A deadline of 0 means none."""
 
-    def __init__(self, db: int) -> None:
+    def __init__(self, db: int, keys: list[bytes], values: list[Value], deadlines: list[int]) -> None:
         self.db = db
-        self.keys: list[bytes] = []
-        self.deadlines: list[int] = []
-        self._tags: list[int] = []
-        self._bodies: list[bytes] = []
-        self._values: list[Value] = []
-        """They are decoded only if they are asked for, and not known already."""
-        self._size = 0
-        """The keys that were added one by one take about this much."""
-
-    @staticmethod
-    def of_block(db: int, block: blocks.Block) -> "Bulk":
-        bulk = Bulk(db)
-        bulk.keys, bulk._tags, bulk._bodies, bulk.deadlines = block.keys, [*block.tags], block.bodies, block.deadlines
-        return bulk
-
-    def block(self) -> blocks.Block:
-        return blocks.Block(self.keys, bytes(self._tags), self._bodies, self.deadlines)
-
-    def values(self) -> list[Value]:
-        """Raises: whatever the decoder of a damaged value raises."""
-        if len(self._values) < len(self.keys):
-            self._values = [decode_apart(tag, body) for tag, body in zip(self._tags, self._bodies)]
-        return self._values
-
-    def add(self, key: bytes, value: Value, deadline_ms: int) -> None:
-        tag, body = encode_packed(value)
-        self._values.append(value)
-        self._add(key, tag, body, deadline_ms)
-
-    def add_from(self, other: "Bulk", at: int) -> int:
-        """Adds a key of another bulk, without decoding it. Returns about its size."""
-        return self._add(other.keys[at], other._tags[at], other._bodies[at], other.deadlines[at])
-
-    def _add(self, key: bytes, tag: int, body: bytes, deadline_ms: int) -> int:
-        self.keys.append(key)
-        self._tags.append(tag)
-        self._bodies.append(body)
-        self.deadlines.append(deadline_ms)
-        size = STRING_BYTES + len(key) + len(body)
-        self._size += size
-        return size
-
-    def is_full(self) -> bool:
-        return len(self.keys) >= blocks.BLOCK_KEYS or self._size >= blocks.BLOCK_BYTES
+        self.keys = keys
+        self.values = values
+        self.deadlines = deadlines
+        self.gathered_bytes = 0
+        """The memory of the keys that `gathered` has added."""
 
     def where(self, flags: list[bool]) -> "Bulk":
         """Returns the keys whose flag is set."""
         if all(flags):
             return self
-        bulk = Bulk.of_block(self.db, self.block().select([*compress(range(len(flags)), flags)]))
-        bulk._values = [*compress(self._values, flags)]
-        return bulk
-
-    def with_deadlines(self, deadlines: list[int]) -> "Bulk":
-        bulk = Bulk.of_block(self.db, self.block())
-        bulk.deadlines, bulk._values = deadlines, self._values
-        return bulk
+        keys, values, deadlines = self.keys, self.values, self.deadlines
+        return Bulk(self.db, [*compress(keys, flags)], [*compress(values, flags)], [*compress(deadlines, flags)])
 
     def entries(self) -> list[Entry]:
-        return [Entry(self.db, *each, 0) for each in zip(self.keys, self.values(), self.deadlines)]
+        return [Entry(self.db, *each, 0) for each in zip(self.keys, self.values, self.deadlines)]
 
     def divided(self, flags: list[bool]) -> list["Item"]:
         """Returns a bulk of the keys whose flag is set, if there are any, and an entry for each other key."""
@@ -97,8 +51,7 @@ class Bulk:
     def items(self) -> list["Item"]:
         """Returns its keys without a standby's position. Only those that MAKO.LOAD takes stay in a bulk."""
         bulk = self.where([key != POSITION_KEY for key in self.keys]) if POSITION_KEY in self.keys else self
-        pairs = zip(bulk._tags, bulk.values())
-        return bulk.divided([tag in LOADED_TAGS and blocks.is_loadable(value) for tag, value in pairs])
+        return bulk.divided([*map(blocks.is_loadable, bulk.values)])
 
     def by_shard(self, shard_of_slot: list[int]) -> list["Bulk"]:
         """Divides it, so that each command has one leader."""
@@ -119,12 +72,11 @@ def entries_of(items: Iterable[Item]) -> Iterator[Entry]:
 
 def bulk_of(number: int, encoded: bytes) -> Bulk | None:
     """Returns the keys of a block, or None if one of its values is damaged."""
-    bulk = Bulk.of_block(number, blocks.decode(encoded))
+    block = blocks.decode(encoded)
     try:
-        bulk.values()
+        return Bulk(number, block.keys, [*map(decode_apart, block.tags, block.bodies)], block.deadlines)
     except Exception:  # noqa: BLE001 - loading the block into a keyspace names the key, or raises this again
         return None
-    return bulk
 
 
 def items_of(space: Keyspace) -> Iterator[Item]:
@@ -133,10 +85,7 @@ def items_of(space: Keyspace) -> Iterator[Item]:
         first = 0
         while first <= POSITION_MAX:
             found = blocks.cut(database, first, POSITION_MAX)
-            bulk = Bulk(number)
-            for key, value, deadline_ms in zip(found.keys, found.values, blocks.deadlines_of(database, found.keys)):
-                bulk.add(key, value, deadline_ms)
-            yield from bulk.items()
+            yield from Bulk(number, found.keys, found.values, blocks.deadlines_of(database, found.keys)).items()
             yield from gathered(_entries_in(database, number, found.others), _ONE_SHARD)
             first = found.last + 1
 
@@ -149,11 +98,13 @@ def _entries_in(database: Database, number: int, keys: list[bytes]) -> Iterator[
 
 
 def gathered(entries: Iterable[Entry], shard_of_slot: list[int]) -> Iterator[Item]:
-    """Yields the same keys, the small ones in bulks of one shard each. Any other is passed on at once."""
+    """Yields the same keys, the small ones in bulks of one shard each."""
     bulks: dict[int, Bulk] = {}
+    keys_max, bytes_max = blocks.BLOCK_KEYS, blocks.BLOCK_BYTES
     for entry in entries:
         db, key, value = entry.db, entry.key, entry.value
-        if len(key) + memory_bytes(value) > KEY_BYTES_MAX or not blocks.is_loadable(value):
+        size = len(key) + memory_bytes(value)
+        if size > KEY_BYTES_MAX or not blocks.is_loadable(value):
             yield entry
             continue
         name = db * SLOT_COUNT + shard_of_slot[slot_of(key)]
@@ -161,8 +112,11 @@ def gathered(entries: Iterable[Entry], shard_of_slot: list[int]) -> Iterator[Ite
         if bulk is None:
             if len(bulks) >= OPEN_BULKS_MAX:
                 yield bulks.pop(next(iter(bulks)))
-            bulk = bulks[name] = Bulk(db)
-        bulk.add(key, value, entry.deadline_ms)
-        if bulk.is_full():
+            bulk = bulks[name] = Bulk(db, [], [], [])
+        bulk.keys.append(key)
+        bulk.values.append(value)
+        bulk.deadlines.append(entry.deadline_ms)
+        bulk.gathered_bytes += size
+        if len(bulk.keys) >= keys_max or bulk.gathered_bytes >= bytes_max:
             yield bulks.pop(name)
     yield from bulks.values()

@@ -14,13 +14,14 @@ from makoredis.base.ids import SLOT_COUNT
 from makoredis.client.progress import Progress
 from makoredis.client.wire import BATCH_KEYS, Failed, Refused, Words, error_text, shown
 from makoredis.commands.dump import KEY_EXISTS
-from makoredis.copying.loader.bulk import Item, entries_of
+from makoredis.copying.loader.bulk import Item, entries_of, gathered
 from makoredis.copying.loader.capacity import Capacity
 from makoredis.copying.loader.copy_mark import is_empty
 from makoredis.copying.loader.evictions import Evictions
 from makoredis.copying.loader.requests import LENGTHS, content_bytes, requests_of
 from makoredis.copying.loader.sizes import Sizes
 from makoredis.copying.loader.target import APPENDS, Occupied, Request, Target
+from makoredis.data import blocks
 from makoredis.data.rdb.file import Entry
 from makoredis.data.slots import slot_of
 from makoredis.data.values import List, Stream, Value
@@ -90,6 +91,10 @@ class Load:
         """Makes the second pass fail at a key that exists, instead of overwriting it."""
         self._existing = Existing.REFUSED
 
+    def gathered(self, entries: Iterable[Entry]) -> Iterable[Item]:
+        """Returns keys of any order as they are best checked and sent."""
+        return gathered(entries, self._shard_of_slot) if self._takes_blocks else entries
+
     def requests(self, items: Iterable[Item]) -> Iterator[Request]:
         """Yields the commands that create some keys."""
         mode = b"REPLACE" if self._replaces else b"NX"
@@ -97,20 +102,19 @@ class Load:
             if isinstance(item, Entry):
                 yield from self._requests_of(item)
                 continue
-            for bulk in item.by_shard(self.shard_of_slot):
-                block = bulk.block()
-                block.keys = [b""] * len(bulk.keys)
-                yield bulk.db, (LOAD, mode, block.encode(), *bulk.keys)
+            for bulk in item.by_shard(self._shard_of_slot):
+                values = blocks.block_of([b""] * len(bulk.keys), bulk.values, bulk.deadlines).encode()
+                yield bulk.db, (LOAD, mode, values, *bulk.keys)
 
     def _as_taken(self, items: Iterable[Item]) -> Iterable[Item]:
         """For a user without MAKO.LOAD, every key is a RESTORE."""
         return items if self._takes_blocks else entries_of(items)
 
     @cached_property
-    def shard_of_slot(self) -> list[int]:
+    def _shard_of_slot(self) -> list[int]:
         """It may be outdated, or all 0 if the user may not ask. A command for several shards is only slower."""
         found = [0] * SLOT_COUNT
-        for number, runs in enumerate(Capacity(self.target).shards if self._takes_blocks else ()):
+        for number, runs in enumerate(Capacity(self.target).shards):
             for run in runs:
                 found[run.start : run.stop] = [number] * len(run)
         return found
@@ -173,7 +177,7 @@ class Load:
             return item.entries()
         slots = [*map(slot_of, item.keys)]
         self._key_of_slot.update(zip(slots, item.keys))
-        self.sizes.add_small(slots, item.keys, item.values(), item.deadlines)
+        self.sizes.add_small(slots, item.keys, item.values, item.deadlines)
         self.total += len(slots)
         return []
 

@@ -73,7 +73,7 @@ class Selection:
 def _released(item: Item) -> Item:
     """Returns the keys of a backup that was taken during a takeover, with their true deadlines."""
     if isinstance(item, Bulk):
-        return item.with_deadlines([*map(release, item.values(), item.deadlines)])
+        return Bulk(item.db, item.keys, item.values, [*map(release, item.values, item.deadlines)])
     return Entry(item.db, item.key, item.value, release(item.value, item.deadline_ms), 0)
 
 

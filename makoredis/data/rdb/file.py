@@ -7,7 +7,7 @@ only the end of the file has the checksum, so an import should not be visible be
 
 from collections.abc import Callable, Iterable, Iterator
 from io import SEEK_CUR
-from typing import Any, BinaryIO, Protocol
+from typing import Any, Protocol
 
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb import types
@@ -48,7 +48,6 @@ class FileFacts:
         self.version = 0
         self.aux: dict[bytes, bytes] = {}
         """Auxiliary fields, such as `redis-ver` and `repl-stream-db`."""
-        self.templates: Templates = {}
         self.end = 0
         """The position after the checksum, where an append-only file continues with commands."""
 
@@ -77,30 +76,11 @@ def read_file(
         facts: filled in while reading.
     Raises: BadFormat with the position, when it is not a whole RDB file of a version that we read.
     """
-    facts = facts or FileFacts()
-    facts.version, facts.templates = 0, {}
-    return _read_items(Reader(source), read_section, facts, 0)
-
-
-def read_entry(source: BinaryIO, facts: FileFacts, db: int, start: int, end: int) -> Entry:
-    """Reads a key of a file again, given its database and the positions of the item before it and of itself.
-
-    Raises: BadFormat if it is not there any more.
-    """
-    source.seek(start)
-    item = next(_read_items(Reader(source, source.read(min(end - start, _FLUSH_BYTES))), _nothing, facts, db), None)
-    if not isinstance(item, Entry) or item.position != end - start:
-        raise BadFormat(f"the key at byte {start:,} is gone")
-    return item
-
-
-def _read_items(
-    reader: Reader, read_section: Callable[[bytes, int, ModuleReader], Any], facts: FileFacts, db: int
-) -> Iterator[Entry | Library | Section]:
-    """Begins with the file's head, unless the facts have its version."""
-    if facts.version == 0:
-        facts.version = _read_version(reader)
-    version, templates, deadline_ms, is_protected = facts.version, facts.templates, 0, False
+    reader, facts = Reader(source), facts or FileFacts()
+    version = facts.version = _read_version(reader)
+    db = deadline_ms = 0
+    templates: Templates = {}
+    is_protected = False
     while True:
         opcode = reader.byte()
         if opcode == types.OPCODE_END:
