@@ -28,8 +28,11 @@ ENTRIES_PER_HEARTBEAT = 256
 
 
 def survey(node: Node) -> Survivor:
-    """What the plan needs to know of this node."""
+    """What the plan needs to know of this node. Raises: ClientError."""
     shards, identity = node.shards, node.identity
+    for group in shards.replicas.values():
+        if group.is_unreplayed:  # its history would lack the entries that are only on the disk
+            raise ClientError(f"ERR {group_name(group.shard)} has not replayed its log yet; run the command again")
     histories = [_history_of(node, group) for group in shards.groups.values()]
     watermarks, facts = gather_evidence(shards.knowledge, shards.definitions.knowledge, histories)
     cluster, lost = shards.cluster(), identity.lost()

@@ -4,9 +4,14 @@ from random import Random
 
 import pytest
 
+from makoredis.client.wire import Failed
+from makoredis.cluster.checkpoints.snapshots.receiver import SnapshotReceiver
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.hosting import loader, replay
+from makoredis.cluster.jobs import WAIT
 from makoredis.consensus.log import Log
+from makoredis.storage.log import load_hard_state
+from tests.sim.cluster.recovering import recover, recovery
 from tests.sim.cluster.restarts import digests_of
 from tests.sim.cluster.world import World, replies
 from tests.sim.marks import reaches, recording
@@ -148,6 +153,52 @@ def lose_the_leader_after_a_wrong_hint():
 @reaches(NO_SNAPSHOT)
 def test_an_unreplayed_log_votes_and_leads_with_all_its_entries():
     lose_the_leader_after_a_wrong_hint()
+
+
+def test_a_recovery_waits_for_the_replay():
+    """Its evidence is the applied state and the log in memory, which lack the entries between them."""
+    world = Returning()
+    late = world.follower()
+    world.restart(late, lie)
+    lost = [each for each in world.up() if each is not late]
+    for process in lost:
+        world.kill(process)
+    world.run(500)
+    assert late.group(1).applied_index < late.group(1).core.state.log.base_index
+    with pytest.raises(Failed, match="has not replayed"):
+        recovery(world, [each.id for each in lost]).plan()
+    world.run(3000)
+    recover(world, [each.id for each in lost])
+    world.check()
+
+
+def test_nothing_is_replayed_during_a_slow_installation(monkeypatch):
+    def slow(self):
+        yield from free(self)
+        until = self.host.now() + 2 * replay.PATIENCE_SECONDS
+        while self.host.now() < until:
+            yield WAIT
+
+    world, free = Returning(), SnapshotReceiver._free_old_keys
+    monkeypatch.setattr(SnapshotReceiver, "_free_old_keys", slow)
+    late = world.follower()
+    world.outrun(late)
+    with recording() as reached:
+        world.restart(late, world.hear)
+        world.check()
+    assert NO_SNAPSHOT not in reached and late.node.keepers.of[1].receiver.installed_count == 1
+
+
+def test_an_unreplayed_replica_keeps_its_stored_commit_index(monkeypatch):
+    """Otherwise its next start would hold the whole log in memory."""
+    monkeypatch.setattr(replay, "PATIENCE_SECONDS", 60)
+    world = Returning()
+    late = world.follower()
+    late.durability = "interval"
+    world.restart(late, lie)
+    commit = load_hard_state(late.node.store.engine, 1).commit
+    world.run(3000)
+    assert late.group(1).applied_index < commit <= load_hard_state(late.node.store.engine, 1).commit
 
 
 @pytest.mark.parametrize("seed", range(6))
