@@ -113,7 +113,7 @@ class WriteTimes:
         self._young_latest = self._old_latest = 0
         """The highest timestamp in each generation."""
         self.disposal: Disposal | None = None
-        """Takes the large generations that are forgotten; None: they are freed at once."""
+        """Takes the large generations that have aged; None: they are freed at once."""
         self.bytes_max = 1 << 60
         """Of both generations together."""
         self._latest = 0
@@ -369,8 +369,6 @@ class WriteTimes:
     def forget(self, ts: int) -> None:
         """All keys count as written at `ts`."""
         self._exchange, self._watched = None, {}
-        self._dispose(self._old)
-        self._dispose(self._young)
         self._young, self._old, self._runs, self._changed = {}, {}, [], None
         self._young_bytes = self._old_bytes = self._young_count = self._young_latest = self._old_latest = 0
         self.floor = max(self.floor, ts)

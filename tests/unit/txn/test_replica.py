@@ -289,14 +289,11 @@ def test_forgotten_writes_count_as_later(monkeypatch: pytest.MonkeyPatch) -> Non
     assert times.of(0, b"9") == 20 and len(times) == 0
 
 
-@pytest.mark.parametrize("is_flushed", [False, True])
-def test_a_large_generation_of_writes_is_freed_in_steps(is_flushed: bool) -> None:
+def test_a_large_generation_of_writes_is_freed_in_steps() -> None:
     times, disposal = WriteTimes(), Disposal()
     times.disposal = disposal
     times.note([ListPush(0, b"%d" % number, False, [b"x"]) for number in range(LENGTH_MIN)], 7)
     times.note([ListPush(1, b"late", False, [b"x"])], 5)
-    if is_flushed:
-        times.note([FlushDatabase(0)], 7)
     times.shrink_to(0)
     assert len(times) == 0 and times.floor == 7
     assert len(list(iter(disposal.step, False))) >= LENGTH_MIN // STEP_ITEMS
