@@ -29,15 +29,22 @@ NO_SLEEP = "import time; time.sleep = lambda seconds: None\n"
 SUSPENDED = """
 import os, signal
 from makoredis.copying.loader.target import Target
+from resp.replies import Error
 send = Target.send
 def suspended(self, requests):
     if requests and requests[0][1][0] in (b"MAKO.LOAD", b"RESTORE"):
         Target.send = send
         os.kill(os.getpid(), signal.SIGSTOP)
+        if not isinstance((replies := send(self, requests))[0], Error):
+            os._exit(0)
+        return replies
     return send(self, requests)
 Target.send = suspended
 """
-"""The tool stops behind all of its own checks, with its first keys in hand."""
+"""The tool stops behind all of its own checks, with its first keys in hand.
+
+If that write lands, the tool exits. A `follow` would go on to copy the key's deletion, which hides the late write.
+"""
 UNCHECKED = "from makoredis.server.state.conditions import Conditions; Conditions.accepts = lambda *_: True\n"
 LIMITED = ("ACL", "SETUSER", "default", "resetkeys", "~public:*", "-@all", "+get", "+ping")
 ADMIN = ("ACL", "SETUSER", "admin", "on", ">word", "~*", "&*", "+@all")
