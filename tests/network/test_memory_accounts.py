@@ -4,6 +4,7 @@ import fcntl
 import os
 import signal
 import socket
+import sys
 import termios
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -12,6 +13,8 @@ import pytest
 import redis
 
 from makoredis.command_line import main
+from makoredis.data.database import COUNTED_USES_MAX
+from makoredis.data.sizes import USE_BYTES
 from resp.encode import encode_command
 from tests.cluster.memory.test_cold_values import anonymous_bytes
 from tests.cluster.processes import wait_for
@@ -140,7 +143,9 @@ def test_the_accounts_add_up_to_the_anonymous_memory(new_server, count, key_size
     fill(client, count, size, key_size)
     assert total() == pytest.approx(anonymous_bytes(server.pid), rel=0.2)
     grown, log = anonymous_bytes(server.pid) - empty_anonymous, client.info("memory")["mem_account_log"]
-    assert 0.8 * grown < total() - empty < 1.2 * grown + log / 2, "the log's account includes names that keys share"
+    uses = sys.getsizeof(dict.fromkeys(range(count))) - USE_BYTES * COUNTED_USES_MAX if count > COUNTED_USES_MAX else 0
+    assert total() - empty > 0.8 * (grown - uses), "only a part of a large table of uses is counted"
+    assert total() - empty < 1.2 * grown + log / 2, "the log's account includes names that keys share"
 
 
 @pytest.mark.parametrize("kind", ["makoredis", pytest.param("redis", marks=pytest.mark.redis)])
