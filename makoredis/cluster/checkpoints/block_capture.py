@@ -32,6 +32,8 @@ from makoredis.storage.state import CheckpointWriter
 
 PLANNED_KEYS = 512
 """One step assigns this many changed keys to their runs."""
+REPLACED_ROWS_MAX = 1024
+"""A block ends at this many rows, which one step deletes. After a flush, no key would end it."""
 PARTNERS_MAX = 128
 """A block's step may capture all keys of moves. Above this number they get their rows first."""
 
@@ -59,10 +61,15 @@ class _OwnRows:
         self._last_slot = last >> HASH_BITS
         self._batches = writer.row_names(engine, stored, start, self._last_slot)
 
-    def read_to(self, position: int) -> Generator[None, None, bool]:
-        """Reads on until a position's slot is known. Returns whether that took a step."""
+    def end_of(self, first: int, last: int) -> int:
+        """Returns where a run has to end so that it has at most `REPLACED_ROWS_MAX` of the rows that were read."""
+        at = self.names.bisect_left((first, b"")) + REPLACED_ROWS_MAX - 1
+        return min(last, self.names[at][0]) if at < len(self.names) else last
+
+    def read_run(self, first: int, last: int) -> Generator[None, None, bool]:
+        """Reads on until all rows of a run are known, up to its `end_of`. Returns whether that took a step."""
         has_paused = False
-        while self._known_slot < position >> HASH_BITS:
+        while self._known_slot < self.end_of(first, last) >> HASH_BITS:
             batch = next(self._batches, None)
             if batch is None:
                 self._known_slot = self._last_slot
@@ -165,7 +172,9 @@ class BlockCapture:
             self._note_groups(self._grouped_count + PLANNED_KEYS)
             yield
         found = self._cut(stored, first, last)
-        has_paused = self._engine is not None and (yield from own.read_to(found.last))
+        has_paused = self._engine is not None and (yield from own.read_run(first, found.last))
+        if (end := own.end_of(first, found.last)) < found.last:
+            found = self._cut(stored, first, end)
         kept = self._own_rows(stored, first, found.last)
         current = set() if is_emptied else {key for key in kept if key not in changed}
         early = dict.fromkeys(key for key in found.others if key not in current)

@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from makoredis.cluster.checkpoints import block_capture
 from makoredis.data import blocks, sizes
 from makoredis.data.slot_table import POSITION_MAX, SLOT_TABLE_DB
 from makoredis.storage import state
@@ -119,6 +120,24 @@ def test_a_flush_costs_only_its_database():
     world = settled(filled(), "SET one 1", "SET large " + "x" * 2000, database=1)
     assert {key[9:11] for key in written_by(world, "FLUSHDB", database=1)} == {b"\0\1"}
     assert not own_rows(world) and not list(world.engine.scan(*shard_range(b"p", SHARD)))
+
+
+@pytest.mark.parametrize("name", ["key", "{tag}"])
+@pytest.mark.parametrize("is_flush", [True, False])
+def test_a_block_replaces_few_rows_however_many_keys_are_gone(monkeypatch, name, is_flush):
+    monkeypatch.setattr(block_capture, "REPLACED_ROWS_MAX", 4)
+    names, counts, put_together = [f"{name}{number}" for number in range(20)], [], state.CheckpointWriter.put_together
+
+    def counted(writer, keys, block=None, stale=()):
+        counts.append(len(stale))
+        return put_together(writer, keys, block, stale)
+
+    world = settled(World(), *(f"SET {each} {'x' * 2000}" for each in names))
+    monkeypatch.setattr(state.CheckpointWriter, "put_together", counted)
+    world.do("FLUSHDB" if is_flush else "DEL " + " ".join(names), "SET new 1")
+    world.release()
+    crash_everywhere(world)
+    assert not own_rows(world) and max(counts) == 4
 
 
 def test_a_swap_writes_no_key():
@@ -264,4 +283,6 @@ def wander(rng, steps=150):
 @pytest.mark.parametrize("seed", [*range(8), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(8, 200))])
 def test_a_random_course(monkeypatch, seed):
     monkeypatch.setattr(sizes, "LARGE_BYTES", 100 if seed % 2 else sizes.LARGE_BYTES)
+    if seed % 4 > 1:
+        monkeypatch.setattr(block_capture, "REPLACED_ROWS_MAX", 1 + seed % 3)
     wander(Random(seed))
