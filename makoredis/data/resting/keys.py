@@ -17,7 +17,7 @@ from makoredis.data.resting import compression, records
 from makoredis.data.resting.compression import Compressor
 from makoredis.data.resting.page import NEVER, fits, name_at, new_record, records_of
 from makoredis.data.resting.records import IS_COMPRESSED, NO_RECORD, Rested
-from makoredis.data.resting.review import ROUNDS_MAX, Verdict, review
+from makoredis.data.resting.review import ROUNDS_MAX, Verdict, review, reviewed_keys
 from makoredis.data.resting.sums import Sums, awake_bytes, resting_bytes, saved_at, slots_bytes, sums_of
 from makoredis.data.resting.table import PageTable
 from makoredis.data.sizes import is_droppable, memory_bytes
@@ -302,7 +302,7 @@ class RestingKeys:
             return False
         if not audits:  # the next check follows when the keys have doubled, or were all written again
             self._fit_due = self._made_count + max(compression.SAMPLE_COUNT, table.count)
-        self._review = review(table.all_pages(), table.count, self.compressor, self._mean_bytes, audits)
+        self._review = review(table.spread_pages(reviewed_keys()), self.compressor, self._mean_bytes, audits)
         self._is_audit_due, self._audits = False, audits
         return True
 

@@ -27,6 +27,8 @@ ROUNDS_MAX: Final = 8
 CHANGE_SHARE: Final = 10
 """A stored size counts as changed, and a dictionary as better, from a difference of 1/10 on."""
 _STEP_FRAGMENTS: Final = 32
+_KEYS_PER_SAMPLE: Final = 128
+"""This is more than a page has, so the samples of one round are from different pages."""
 
 
 class Verdict:
@@ -39,11 +41,14 @@ class Verdict:
         """The mean stored size of a sample at the last training; 0 if there was none."""
 
 
-def review(
-    pages: list[bytes], count: int, compressor: Compressor, mean_bytes: int, audits: bool
-) -> Generator[None, None, Verdict]:
-    """Audits a dictionary, or else checks its fit, given all pages, their number of keys, and the last `mean_bytes`."""
-    stride = max(1, count // compression.SAMPLE_COUNT)
+def reviewed_keys() -> int:
+    """Returns how many keys a review needs pages of. Each step passes over all those pages, so they must be few."""
+    return _KEYS_PER_SAMPLE * compression.SAMPLE_COUNT
+
+
+def review(pages: list[bytes], compressor: Compressor, mean_bytes: int, audits: bool) -> Generator[None, None, Verdict]:
+    """Audits a dictionary, or else checks its fit, given evenly spread pages and the last `mean_bytes`."""
+    stride = max(1, sum([page[0] for page in pages]) // compression.SAMPLE_COUNT)
     missing = fragments_of(compressor.dictionary) if audits else []
     samples: list[bytes] = []
     for offset in range(min(stride, ROUNDS_MAX)):

@@ -289,11 +289,15 @@ class PageTable:
     def used_numbers(self) -> list[int]:
         return self._slots.numbers()
 
-    def all_pages(self) -> list[bytes]:
-        """Returns all pages as they are now."""
+    def spread_pages(self, key_count: int) -> list[bytes]:
+        """Returns evenly spread pages with about one to two times `key_count` keys, or all if there are fewer keys."""
         found: list[bytes] = []
+        stride, first = max(1, self.count // key_count), 0
         for number in self._slots.numbers():
-            found.extend(self._slots.get(number).pages)
+            of_slot = self._slots.get(number).pages
+            if first < len(of_slot):
+                found.extend(of_slot[first::stride])
+            first = (first - len(of_slot)) % stride
         return found
 
     def replace_page(self, number: int, hashed: int, page: bytes) -> None:

@@ -12,8 +12,9 @@ from makoredis.base.uptime import monotonic
 from makoredis.data import blocks
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.resting import compression, keys, records
+from makoredis.data.resting import compression, keys, page, records
 from makoredis.data.resting.compression import fragments_of
+from makoredis.data.slot_table import position_of
 from makoredis.storage.blocks import BLOCK
 from tests.allocator import allocated_bytes
 from tests.recount import check_counts
@@ -80,6 +81,16 @@ def test_what_many_values_of_one_customer_shared_goes_with_them(many_samples, ch
     assert person(0) not in audited(database) and database.resting.compressor.previous is None
     assert content(database) == before and (change == "all but one deleted" or person(1) in audited(database))
     check_counts(space)
+
+
+@pytest.mark.parametrize("tag", [b"", b"{tag}"])
+def test_a_review_passes_over_a_bounded_and_even_share_of_the_pages(tag):
+    _, database = filled(6000, lambda number: ("SET", b"%b%d" % (tag, number), b"x" * 400))
+    names = [key for each in database.resting.table.spread_pages(500) for key in page.names_of(each)]
+    positions = sorted(map(position_of, database.keys()))
+    low_count = sum(position_of(key) < positions[3000] for key in names)
+    assert 400 < len(set(names)) == len(names) < 1000 and 0.4 < low_count / len(names) < 0.6
+    assert sum(each[0] for each in database.resting.table.spread_pages(4000)) == 6000
 
 
 def test_an_audit_covers_the_dictionary_that_is_being_trained():
