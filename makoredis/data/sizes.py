@@ -115,11 +115,11 @@ def is_droppable(value: Value, size: int) -> bool:
 
 def stored_bytes(value: Value) -> int:
     """About the length of the row of a value that has no pages."""
-    if isinstance(value, bytes | bytearray):
+    if isinstance(value, (bytes, bytearray)):
         return len(value)
     if isinstance(value, Hash):
         return value.payload_bytes + 3 * len(value)
-    if isinstance(value, Set | SortedSet | Array):
+    if isinstance(value, (Set, SortedSet, Array)):
         return value.payload_bytes + (2 if isinstance(value, Set) else 11) * len(value)
     if isinstance(value, List):
         return value.resident_bytes + len(value)

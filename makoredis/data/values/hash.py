@@ -17,7 +17,7 @@ from makoredis.data.deadlines import Deadlines
 from makoredis.data.tables import is_due, shrink, total_length
 from makoredis.data.values.packed import (
     check_distinct,
-    checked_texts,
+    checked_sizes,
     end_of,
     entry_of,
     find_text,
@@ -110,16 +110,15 @@ class Hash:
     @staticmethod
     def from_packed(packed: bytes) -> "Hash":
         """Returns the hash of some `packed` bytes. Raises: ValueError if they are malformed or empty."""
-        words = checked_texts(packed)
-        if len(words) & 1:
+        word_count, payload = checked_sizes(packed)
+        if word_count & 1:
             raise ValueError("a packed hash has a field without a value")
-        names = [words[at] for at in range(0, len(words), 2)]
-        check_distinct(names)
-        made, payload = Hash(), total_length(words)
-        if fits(len(names), PACKED_FIELDS_MAX, payload):
-            made._packed, made._count, made._payload = with_index(packed, len(names), names), len(names), payload
+        made, count = Hash(), int(word_count >> 1)
+        check_distinct(packed, count, True)
+        if fits(count, PACKED_FIELDS_MAX, int(payload)):
+            made._packed, made._count, made._payload = with_index(packed, count), count, int(payload)
         else:
-            made.fill(words)
+            made.fill(unpack(packed, 0, word_count))
         made._encoding = _UNKNOWN
         return made
 

@@ -38,7 +38,7 @@ from makoredis.data.values.list_blocks import (
     joined,
     length_of,
 )
-from makoredis.data.values.packed import BYTE, checked_texts, end_of, entry_of, find, skip, text_at, unpack
+from makoredis.data.values.packed import BYTE, checked_sizes, end_of, entry_of, find, skip, text_at, unpack
 from makoredis.data.values.page import Page
 
 _REBUILD_FROM: Final = 64
@@ -83,11 +83,11 @@ class List:
     @staticmethod
     def from_packed(packed: bytes) -> "List":
         """Returns the list of some `packed` bytes. Raises: ValueError if they are malformed or empty."""
-        elements = checked_texts(packed)
-        if len(elements) > CHUNK_LENGTH_MAX or len(packed) > PACKED_ELEMENT_BYTES_MAX:
-            return List(elements)
+        length = int(checked_sizes(packed)[0])
+        if length > CHUNK_LENGTH_MAX or len(packed) > PACKED_ELEMENT_BYTES_MAX:
+            return List(unpack(packed, 0, length))
         made = List()
-        made.blocks, made.length, made.resident_bytes = [BYTE[len(elements)] + packed], len(elements), len(packed)
+        made.blocks, made.length, made.resident_bytes = [BYTE[length] + packed], length, len(packed)
         made._listpack_bytes = _UNKNOWN
         return made
 

@@ -18,7 +18,7 @@ An *offset* is where an entry begins, and a *rank* is the number of entries, or 
 
 from math import copysign
 from struct import Struct
-from typing import Final
+from typing import Any, Final
 
 from mypy_extensions import i64
 
@@ -37,6 +37,9 @@ _DIGITS_MAX: Final = 20
 _MINUS: Final = 45
 _NINE: Final = 57
 _WHOLE_MAX: Final = 9007199254740992.0
+_WHOLE_INTEGER_MAX: Final = 1 << 53
+_SEARCHED_NAMES_MAX: Final = 24
+"""Among more names, a set finds a repeated one faster than searches do."""
 
 BYTE: Final = tuple([bytes([number]) for number in range(256)])
 _SMALL_END: Final = 1024
@@ -84,6 +87,9 @@ def integer_entry(number: i64) -> bytes:
         return b"%b%b%b" % (BYTE[0x82], BYTE[number >> 8 & 255], BYTE[number & 255])
     if size == 3:
         return b"%b%b%b%b" % (BYTE[0x83], BYTE[number >> 16 & 255], BYTE[number >> 8 & 255], BYTE[number & 255])
+    if size == 4:
+        high = BYTE[number >> 24 & 255]
+        return b"\x84%b%b%b%b" % (high, BYTE[number >> 16 & 255], BYTE[number >> 8 & 255], BYTE[number & 255])
     if size > 6:  # with its head it would not be a native integer
         return BYTE[INTEGER + size] + int(number).to_bytes(size, "big", signed=True)
     head = INTEGER + size + (1 if number < 0 else 0)  # a negative number borrows from it
@@ -111,15 +117,18 @@ def score_entry(score: float) -> bytes:
     return entry
 
 
-def pack(texts: list[bytes]) -> bytes:
+def pack(elements: list[bytes] | list[bytes | int]) -> bytes:
+    """Returns the entries of some elements. A 64-bit integer may stand for its spelling."""
     pieces: list[bytes] = []
-    for text in texts:
-        number = integer_of(text)
-        if number is None:
-            pieces.append(_string_head(len(text)))
-            pieces.append(text)
-        else:
+    boxed: list[Any] = elements
+    for element in boxed:
+        if not isinstance(element, bytes):
+            pieces.append(integer_entry(element))
+        elif (number := integer_of(element)) is not None:
             pieces.append(integer_entry(number))
+        else:
+            pieces.append(_string_head(len(element)))
+            pieces.append(element)
     return b"".join(pieces)
 
 
@@ -290,40 +299,74 @@ def checked_end(packed: bytes, at: i64) -> i64:
     return end
 
 
-def checked_text(packed: bytes, at: i64, end: i64) -> bytes:
-    """Returns an element. Raises: ValueError unless `entry_of` gives this entry, since no search would find it."""
-    head, text = packed[at], text_at(packed, at)
+def _is_shortest_integer(packed: bytes, at: i64, end: i64) -> bool:
+    """Returns whether the first byte of an integer entry is more than the sign of the second."""
+    if end - at == 2:
+        return True
+    first, second = i64(packed[at + 1]), i64(packed[at + 2])
+    return first != (0 if second < 128 else 255)
+
+
+def checked_text_bytes(packed: bytes, at: i64, end: i64) -> i64:
+    """Returns an element's length. Raises: ValueError unless `entry_of` gives this entry: no search would find it."""
+    head: i64 = packed[at]
     if head > INTEGER:
-        is_canonical = _integer_bytes(integer_at(packed, at)) == end - at - 1
+        is_canonical = _is_shortest_integer(packed, at, end)
+    elif head == _LONG:
+        is_canonical = end - at - 3 >= _LONG
     else:
-        is_canonical = len(text) >= _LONG if head == _LONG else integer_of(text) is None
+        is_word = head == 0 or head > _DIGITS_MAX or packed[at + 1] > _NINE or packed[end - 1] > _NINE
+        is_canonical = is_word or integer_of(packed[at + 1 : end]) is None
     if not is_canonical:
         raise ValueError("a packed collection has an entry that is not in its shortest form")
-    return text
+    return text_bytes_at(packed, at)
 
 
-def checked_texts(packed: bytes) -> list[bytes]:
-    """Returns all elements. Raises: ValueError if the bytes are malformed or empty."""
-    texts: list[bytes] = []
+def checked_sizes(packed: bytes) -> tuple[i64, i64]:
+    """Returns the number of elements and their total length. Raises: ValueError if the bytes are malformed or empty."""
     at: i64 = 0
+    count: i64 = 0
+    payload: i64 = 0
     while at == 0 or at < len(packed):
         end = checked_end(packed, at)
-        texts.append(checked_text(packed, at, end))
-        at = end
-    return texts
+        payload += checked_text_bytes(packed, at, end)
+        at, count = end, count + 1
+    return count, payload
 
 
 def checked_score(packed: bytes, at: i64, end: i64) -> float:
     """Returns a score. Raises: ValueError unless `score_entry` gives this entry, and for NaN."""
     head: i64 = packed[at]
-    if head == 8 or head > INTEGER:
+    if head > INTEGER:
+        number = integer_at(packed, at)
+        if _is_shortest_integer(packed, at, end) and -_WHOLE_INTEGER_MAX <= number <= _WHOLE_INTEGER_MAX:
+            return float(int(number))
+    elif head == 8:
         score = score_at(packed, at)
         if score == score and score_entry(score) == packed[at:end]:
             return score
     raise ValueError("a packed sorted set has a malformed score")
 
 
-def check_distinct(names: list[bytes]) -> None:
-    """Raises: ValueError if a field or member is repeated."""
-    if len(set(names)) != len(names):
+def check_distinct(packed: bytes, count: i64, in_pairs: bool) -> None:
+    """Takes `count` checked entries, or pairs of them. Raises: ValueError if a field or member is repeated."""
+    if count > _SEARCHED_NAMES_MAX:
+        is_repeated = len(set(unpack(packed, 0, count, 2 if in_pairs else 1))) != count
+    else:
+        is_repeated = _has_repeated_name(packed, in_pairs)
+    if is_repeated:
         raise ValueError("a packed collection repeats a field or member")
+
+
+def _has_repeated_name(packed: bytes, in_pairs: bool) -> bool:
+    """Searches only for a name whose length and last bytes may have occurred before, so most need no object."""
+    at: i64 = 0
+    seen: i64 = 0
+    while at < len(packed):
+        end = end_of(packed, at)
+        mixed = 0 if end - at == 1 else 7 * (end - at) + i64(packed[end - 1]) + 11 * i64(packed[end - 2])
+        bit = i64(1) << (mixed % 61)
+        if seen & bit and find(packed, packed[at:end], in_pairs, 0, at)[0] >= 0:
+            return True
+        at, seen = end_of(packed, end) if in_pairs else end, seen | bit
+    return False

@@ -18,7 +18,7 @@ from makoredis.data.values.frozen import FrozenItems
 from makoredis.data.values.packed import (
     INTEGER,
     check_distinct,
-    checked_texts,
+    checked_sizes,
     end_of,
     entry_of,
     find_text,
@@ -26,6 +26,7 @@ from makoredis.data.values.packed import (
     integer_entry,
     is_at,
     pack,
+    unpack,
 )
 from makoredis.data.values.packed_index import (
     INDEXED_FROM,
@@ -128,13 +129,13 @@ class Set:
     @staticmethod
     def from_packed(packed: bytes) -> "Set":
         """Returns the set of some `packed` bytes. Raises: ValueError if they are malformed or empty."""
-        members = checked_texts(packed)
-        check_distinct(members)
-        made, payload = Set(), total_length(members)
-        if len(members) < INDEXED_FROM and fits(len(members), PACKED_MEMBERS_MAX, payload):
-            made._packed, made._count, made.payload_bytes = packed, len(members), payload
+        count, payload = checked_sizes(packed)
+        check_distinct(packed, count, False)
+        made = Set()
+        if count < INDEXED_FROM and fits(int(count), PACKED_MEMBERS_MAX, int(payload)):
+            made._packed, made._count, made.payload_bytes = packed, int(count), int(payload)
         else:
-            made._assign(members)
+            made._assign(unpack(packed, 0, count))
         return made
 
     def image(self) -> bytes:

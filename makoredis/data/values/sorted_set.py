@@ -15,7 +15,7 @@ from makoredis.data.values.packed import (
     check_distinct,
     checked_end,
     checked_score,
-    checked_text,
+    checked_text_bytes,
     end_of,
     entry_of,
     fits,
@@ -109,24 +109,23 @@ class SortedSet:
     @staticmethod
     def from_packed(packed: bytes) -> "SortedSet":
         """Returns the sorted set of some `packed` bytes. Raises: ValueError if they are malformed or empty."""
-        members: list[bytes] = []
         at: i64 = 0
-        before = 0.0
+        previous: i64 = 0
+        count, payload, before = 0, 0, 0.0
         while at == 0 or at < len(packed):
             middle = checked_end(packed, at)
             end = checked_end(packed, middle)
-            member, score = checked_text(packed, at, middle), checked_score(packed, middle, end)
-            if at and (score < before or (score == before and member < members[-1])):
+            payload += int(checked_text_bytes(packed, at, middle))
+            score = checked_score(packed, middle, end)
+            if at and (score < before or (score == before and text_at(packed, at) < text_at(packed, previous))):
                 raise ValueError("a packed sorted set is out of order")
-            members.append(member)
-            at, before = end, score
-        check_distinct(members)
-        made, payload = SortedSet(), total_length(members)
-        if fits(len(members), PACKED_MEMBERS_MAX, payload):
-            made._packed = with_index(packed, len(members), members)
-            made._count, made.payload_bytes = len(members), payload
+            previous, at, before, count = at, end, score, count + 1
+        check_distinct(packed, count, True)
+        made = SortedSet()
+        if fits(count, PACKED_MEMBERS_MAX, payload):
+            made._packed, made._count, made.payload_bytes = with_index(packed, count), count, payload
         else:
-            made._assign(members, _unpack_scores(packed, 0, len(members)))
+            made._assign(unpack(packed, 0, count, 2), _unpack_scores(packed, 0, count))
         return made
 
     @staticmethod

@@ -28,7 +28,8 @@ SCORES = [-math.inf, -(2.0**53) - 2, -(2.0**53), -1.5, -0.0, 5e-324, 1.0, 128.0,
 
 def test_every_element_and_score_is_read_back_and_found():
     body = packed.pack(TEXTS)
-    assert packed.unpack(body, 0, len(TEXTS)) == packed.checked_texts(body) == TEXTS
+    assert packed.unpack(body, 0, len(TEXTS)) == TEXTS
+    assert packed.checked_sizes(body) == (len(TEXTS), sum(map(len, TEXTS)))
     ranks = [packed.find(body, packed.entry_of(text), False, 0, len(body))[1] for text in TEXTS]
     assert ranks == list(range(len(TEXTS)))
     for score in [*SCORES, 0.0]:
@@ -282,3 +283,30 @@ def test_a_list_of_short_and_long_elements_keeps_its_blocks_full(seed):
     assert (memory_bytes(value), encode_packed(value)) == (memory_bytes(fresh), encode_packed(fresh))
     assert len(value.blocks) <= 2 * len(fresh.blocks)
     assert sum(joined(*pair) is not None for pair in zip(value.blocks, value.blocks[1:])) <= len(value.blocks) // 8
+
+
+@pytest.mark.parametrize("count", [1, 8, 23, 24, 60])
+def test_a_repeated_name_is_found_wherever_it_is(count):
+    names = [*dict.fromkeys([*TEXTS[:count], *(b"%d:name" % number for number in range(count))])][:count]
+    assert list(Set.from_packed(packed.pack(names))) == names
+    assert Hash.from_packed(packed.pack([word for name in names for word in (name, names[0])])).names() == names
+    for name in names:
+        with pytest.raises(ValueError, match="repeats"):
+            Set.from_packed(packed.pack([*names, name]))
+        with pytest.raises(ValueError, match="repeats"):
+            Hash.from_packed(packed.pack([word for each in (*names, name) for word in (each, b"value")]))
+
+
+def test_only_the_shortest_form_of_an_integer_is_valid():
+    for number in [sign * (1 << bits) + step for sign in (1, -1) for bits in range(63) for step in (-1, 0, 1)]:
+        entry = packed.integer_entry(number)
+        assert packed.checked_sizes(entry) == (1, len(b"%d" % number)) and packed.text_at(entry, 0) == b"%d" % number
+        longer = bytes([entry[0] + 1]) + number.to_bytes(len(entry), "big", signed=True)
+        for decode, body in [(List.from_packed, longer), (SortedSet.from_packed, b"\x01m" + longer)]:
+            with pytest.raises(ValueError, match="packed"):
+                decode(body)
+        if abs(number) <= 1 << 53:
+            assert SortedSet.from_packed(b"\x01m" + entry).scores(0, 1) == [number]
+        else:
+            with pytest.raises(ValueError, match="malformed score"):
+                SortedSet.from_packed(b"\x01m" + entry)
