@@ -10,6 +10,7 @@ from makoredis.commands.vectors.dumps import dump_vector_set
 from makoredis.data import blocks, events
 from makoredis.data.access import Access
 from makoredis.data.effects import Delete, PutValue
+from makoredis.data.effects.base import Forget
 from makoredis.data.encoding import encode_put
 from makoredis.data.keyspace import Cold, Content
 from makoredis.data.rdb.payload import dump as dump_value
@@ -96,10 +97,11 @@ def load(access: Access, mode: bytes, values: bytes, *keys: bytes) -> Reply:
     if mode.upper() not in (b"NX", b"REPLACE"):
         raise SYNTAX_ERROR
     replaces, db = mode.upper() == b"REPLACE", access.database.id
-    effects = blocks.put_effects(db, _named_block(values, list(keys)))
+    block = _named_block(values, list(keys))
+    effects = blocks.put_effects(db, block)
     effect_count, undo_count, notice_count = len(access.effects), len(access.undo), len(access.notices)
     kept: list[Reply] = []
-    for at in range(len(keys)):
+    for at in _left_after_creating(access, block, effects):
         old = access.find(keys[at], is_use=True)
         if old is not None and not replaces:
             kept.append(at)
@@ -108,6 +110,22 @@ def load(access: Access, mode: bytes, values: bytes, *keys: bytes) -> Reply:
             del access.notices[notice_count:]
             raise BAD_FORMAT
     return kept
+
+
+def _left_after_creating(access: Access, block: blocks.Block, effects: list[PutValue]) -> list[int]:
+    """Performs many effects at once where new keys go straight into pages. Returns the indexes of the others."""
+    database, config = access.database, access.space.config
+    resting = database.resting
+    if resting is None or not resting.takes_new or config.notify_events & (events.NEW | events.GENERIC):
+        return list(range(len(effects)))
+    is_created, left = blocks.create_resting(database, block, access.now_ms, config), list[int]()
+    for at in range(len(effects)):
+        if is_created[at]:
+            access.effects.append(effects[at])
+            access.undo.append(Forget(database.id, block.keys[at]))
+        else:
+            left.append(at)
+    return left
 
 
 def _named_block(values: bytes, keys: list[bytes]) -> blocks.Block:

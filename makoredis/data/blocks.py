@@ -21,7 +21,7 @@ import msgspec
 from makoredis.data.config import DataConfig
 from makoredis.data.damage import marker_of
 from makoredis.data.effects import PutValue
-from makoredis.data.encoding import decode_apart, encode_packed
+from makoredis.data.encoding import PACKED_HASH, PACKED_LIST, decode_apart, encode_packed
 from makoredis.data.keyspace import Cold, Content, Database
 from makoredis.data.resting import page as pages
 from makoredis.data.resting import records
@@ -353,7 +353,7 @@ def load(database: Database, block: Block, config: DataConfig) -> None:
         content, before, number = body if tag == _STRING else _decoded(tag, body), number, slot_of(key)
         if isinstance(content, Cold) or number != before:
             if len(keys) > 0:
-                database.load(keys, values, deadlines, config)
+                _load_slot(database, keys, values, deadlines, config)
             keys, values, deadlines = [], [], []
         if isinstance(content, Cold):
             database.put_cold(key, content)
@@ -363,7 +363,59 @@ def load(database: Database, block: Block, config: DataConfig) -> None:
             values.append(content)
             deadlines.append(block.deadlines[at])
     if len(keys) > 0:
-        database.load(keys, values, deadlines, config)
+        _load_slot(database, keys, values, deadlines, config)
+
+
+def _load_slot(
+    database: Database, keys: list[bytes], values: list[Value], deadlines: list[int], config: DataConfig
+) -> None:
+    is_packed = database.load(keys, values, deadlines, 0, config)
+    for at in range(len(keys)):
+        if not is_packed[at]:
+            database.put(keys[at], values[at])
+            if deadlines[at] != 0:
+                database.set_deadline(keys[at], deadlines[at])
+
+
+def create_resting(database: Database, block: Block, now_ms: int, config: DataConfig) -> list[bool]:
+    """Puts the missing keys of a client's block into pages, a slot at a time, and returns which.
+
+    It passes over a key that has expired, or whose value is not valid or cannot rest, and over a block that repeats a
+    key: there the order matters.
+    """
+    count = len(block.keys)
+    is_created = [False] * count
+    if len(set(block.keys)) < count:
+        return is_created
+    places = [slot_of(block.keys[at]) * count + at for at in range(count)]
+    places.sort()
+    first = 0
+    while first < count:
+        beyond = (places[first] // count + 1) * count
+        chosen, keys, values, deadlines = list[int](), list[bytes](), list[Value](), list[int]()
+        while first < count and places[first] < beyond:
+            at, first = places[first] % count, first + 1
+            value, deadline_ms = _small_value(block.tags[at], block.bodies[at]), block.deadlines[at]
+            if value is not None and not 0 < deadline_ms <= now_ms:
+                chosen.append(at)
+                keys.append(block.keys[at])
+                values.append(value)
+                deadlines.append(deadline_ms)
+        if len(keys) > 0:
+            is_packed = database.load(keys, values, deadlines, now_ms, config)
+            for rank in range(len(chosen)):
+                is_created[chosen[rank]] = is_packed[rank]
+    return is_created
+
+
+def _small_value(tag: int, body: bytes) -> Value | None:
+    """Returns a string or a valid packed collection that may fit into a record."""
+    if len(body) > pages.RECORD_BYTES_MAX or not (tag == _STRING or PACKED_HASH <= tag <= PACKED_LIST):
+        return None
+    try:
+        return decode_apart(tag, body)
+    except ValueError:
+        return None
 
 
 def _decoded(tag: int, body: bytes) -> Content:

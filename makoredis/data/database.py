@@ -727,20 +727,20 @@ class Database:
                 if self._expires.pop(key) != 0:
                     self._report_due(deadline_ms)  # `take_due` may have handed it out
 
-    def load(self, keys: list[bytes], values: list[Value], deadlines: list[int], config: DataConfig) -> None:
-        """Stores keys of one slot from a checkpoint. If the database packs keys, new ones go straight into pages."""
-        number = slot_of(keys[0])
-        is_packed = self._slots.load(number, keys, values, deadlines, config)
+    def load(
+        self, keys: list[bytes], values: list[Value], deadlines: list[int], now_ms: int, config: DataConfig
+    ) -> list[bool]:
+        """Puts the missing ones of some keys of one slot into pages, where it can, and returns which.
+        They count as used at `now_ms`; 0 leaves that unknown. Nobody may hold the values."""
+        number, use = slot_of(keys[0]), now_ms and field_of(self.uses.at(now_ms))
+        is_packed = self._slots.load(number, keys, values, deadlines, use, config)
         for at in range(len(keys)):
             if is_packed[at]:
                 self._count_new(number, keys[at])
                 self.tally.add(keys[at], values[at])
                 self._report_due(deadlines[at] or None)
         self._report_change()
-        for at in [at for at in range(len(keys)) if not is_packed[at]]:
-            self.put(keys[at], values[at])
-            if deadlines[at] != 0:
-                self.set_deadline(keys[at], deadlines[at])
+        return is_packed
 
     def load_pages(self, starts: list[int], pages: list[bytes], dictionary: bytes, sums: Sums) -> bool:
         """Takes over the pages of a block as they are. Returns False, and adds no key, if that is not possible."""

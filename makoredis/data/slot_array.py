@@ -317,15 +317,17 @@ class SlotArray:
         return is_added
 
     def load(
-        self, number: int, keys: list[bytes], values: list[Value], deadlines: list[int], config: DataConfig
+        self, number: int, keys: list[bytes], values: list[Value], deadlines: list[int], use: int, config: DataConfig
     ) -> list[bool]:
-        """Packs keys of a checkpoint, unless any of them is awake. Returns which ones, for the database to count."""
+        """Packs the new ones of some keys, unless any is awake. Returns which ones, for the database to count."""
         resting, slot = self.resting, self[number]
         if resting is None or (_length(slot) > 0 and any(value_in(slot, key) is not None for key in keys)):
             return [False] * len(keys)
         if slot is NO_KEYS:
             self.open(number)
-        return resting.load(number, keys, values, deadlines, config)
+        is_packed = resting.load(number, keys, values, deadlines, use, config)
+        self.close_if_empty(number)
+        return is_packed
 
     def load_pages(self, starts: list[int], pages: list[bytes]) -> bool:
         """Adds pages, given their rising first positions, for the database to count.

@@ -168,11 +168,11 @@ class RestingKeys:
         return True
 
     def load(
-        self, number: int, keys: list[bytes], values: list[Value], deadlines: list[int], config: DataConfig
+        self, number: int, keys: list[bytes], values: list[Value], deadlines: list[int], use: int, config: DataConfig
     ) -> list[bool]:
-        """Makes new pages of those keys of one slot that follow its resting keys. Returns which keys it has taken."""
-        count, lowest = len(keys), self.table.first_free(number)
-        is_taken, hashes, found = [False] * count, list[int](), list[bytes]()
+        """Makes records of some keys of one slot, of which none is awake. Returns which: not those that rest."""
+        count, table, lowest = len(keys), self.table, 0
+        is_taken, hashes, found, chosen = [False] * count, list[int](), list[bytes](), list[int]()
         places: list[int] = []
         for at in range(count):
             hashed: int = _crc32(keys[at])
@@ -180,16 +180,18 @@ class RestingKeys:
         places.sort()
         for place in places:
             hashed, at = place // count, place % count
-            if hashed < lowest:
+            key, value = keys[at], values[at]
+            if hashed < lowest or not may_rest(value, config) or table.has(number, key, hashed):
                 continue
-            lowest, key, value = hashed + 1, keys[at], values[at]
-            record = self._record_of(key, value, deadlines[at], 0) if may_rest(value, config) else b""
+            record = self._record_of(key, value, deadlines[at], use)
             if len(record) > 0:
-                is_taken[at] = True
+                lowest = hashed + 1
                 hashes.append(hashed)
                 found.append(record)
-                self._count(_saving_of(record), 1)
-        self.table.extend(number, hashes, found)
+                chosen.append(at)
+        for rank in range(table.extend(number, hashes, found)):
+            is_taken[chosen[rank]] = True
+            self._count(_saving_of(found[rank]), 1)
         return is_taken
 
     def count_loaded(self, sums: Sums, sample: bytes) -> None:

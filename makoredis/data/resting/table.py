@@ -159,6 +159,11 @@ class PageTable:
         record = self.last_record = page[start : start + pages.length_at(page, entry)]
         return record
 
+    def has(self, number: int, key: bytes, hashed: i64) -> bool:
+        """Returns whether a key rests, given its CRC-32. The found record stays the same."""
+        slot = self._slots.get(number)
+        return pages.find(slot.pages[slot.place_of(hashed)], key, hashed) != 0
+
     def set_use_of_found(self, use: int) -> None:
         page = self._slot.pages[self._at] = pages.with_use(self._slot.pages[self._at], self._start, use)
         self.last_record = page[self._start : self._start + len(self.last_record)]
@@ -225,17 +230,33 @@ class PageTable:
         slot = self._slots.get(number)
         return 0 if slot is _NO_PAGES else 1 + max([_crc32(key) for key in pages.names_of(slot.pages[-1])])
 
-    def extend(self, number: int, hashes: list[int], records: list[bytes]) -> None:
-        """Adds full pages of new records. Their CRC-32s must rise strictly, and begin at `first_free` or above."""
-        first = 0
+    def extend(self, number: int, hashes: list[int], records: list[bytes]) -> int:
+        """Adds the records of new keys of one slot, by their rising CRC-32s, with one change of each page.
+
+        Records that follow all others of their slot get full pages. Returns how many it has added: it stops where
+        `add` would return False.
+        """
+        slot, first = self._slots.get(number), 0
+        if slot is _NO_PAGES and len(records) > 0:
+            self._slots.put(number, slot := SlotPages())
         while first < len(records):
-            end, size = first, HEAD_BYTES
-            while end < len(records) and not _is_full(end - first, size + len(records[end])):
+            at = int(slot.place_of(hashes[first]))
+            page, is_last = slot.pages[at], at + 1 == len(slot.pages)
+            end, size, beyond = first, len(page), slot.start(at + 1)
+            while end < len(records) and hashes[end] < beyond:
+                if _is_full(page[0] + end - first, size + len(records[end])):
+                    break
                 size += ENTRY_BYTES + len(records[end])
+                self._count(slot, records[end][0], 1)
                 end += 1
-            self.append(number, hashes[first], pages.new_page(hashes[first:end], records[first:end]))
-            self.deadline_count += len([at for at in range(first, end) if records[at][0] & HAS_DEADLINE])
+            if end > first:
+                self._put(number, slot, at, pages.join(pages.new_page(hashes[first:end], records[first:end]), page))
+            elif is_last and hashes[first] >= self.first_free(number):
+                slot.insert(at + 1, hashes[first])
+            elif not self._split(number, slot, at):
+                break
             first = end
+        return first
 
     def append(self, number: int, low: int, page: bytes) -> None:
         """Adds a page whose CRC-32s begin at `low`, which is at least `first_free`. The caller counts its deadlines."""

@@ -1,19 +1,23 @@
 """A new key that goes straight into its page is like one that was awake first."""
 
+from collections import Counter
 from random import Random
+from zlib import crc32
 
 import pytest
 
-from makoredis.data import blocks
+from makoredis.data import blocks, events
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
 from makoredis.data.effects import PutValue, SetString
 from makoredis.data.encoding import encode_put, encode_value
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.markers import Marked
+from makoredis.data.resting import table
+from makoredis.data.slots import slot_of
 from makoredis.data.values import Hash, List, Set, SortedSet
 from tests.recount import check_counts
-from tests.unit.data.test_resting import NOW_MS, check_pages, filled, rest, run, session
+from tests.unit.data.test_resting import NOW_MS, check_pages, filled, rest, run, session, small_pages  # noqa: F401
 
 
 def taking_new():
@@ -124,3 +128,75 @@ def test_a_start_packs_new_keys_at_once_unless_their_values_may_go_cold(cold_val
     space.pack_loaded()
     SetString(0, b"large", b"v" * 1000, 0).apply(space)
     assert space.by_id[0].resting.table.count == (1 if cold_values else 2)
+
+
+def random_block(rng, tag):
+    """Has keys that exist, that repeat, that have expired, that cannot rest, and whose CRC-32s are equal."""
+    names = [b"%bkey:%d" % (tag, number) for number in rng.sample(range(200), rng.choice([1, 5, 40]))]
+    names += [b"{same}plumless", b"{same}buckeroo", names[0]][: rng.choice([0, 0, 0, 2, 3])]
+    values = [session(7), b"", b"v" * 900, b"v" * 3000, Hash({b"f": b"v"}), SortedSet({b"m": 1.5}), List([b"x"])]
+    deadlines = [rng.choice([0, 0, NOW_MS + rng.randrange(-20, 99), NOW_MS, 1 << 62]) for _ in names]
+    return blocks.block_of([b""] * len(names), rng.choices(values, k=len(names)), deadlines).encode(), *names
+
+
+@pytest.mark.parametrize("tag", [b"", b"{same}"])
+@pytest.mark.parametrize("seed", range(4))
+def test_blocks_that_go_into_pages_leave_what_their_effects_do(small_pages, seed, tag):  # noqa: F811
+    rng, (space, database), (twin, _), (follower, _) = Random(seed), taking_new(), filled(20), taking_new()
+    for _ in range(25):
+        before, words = contents(space), ("MAKO.LOAD", rng.choice(["NX", "REPLACE"]), *random_block(rng, tag))
+        access, other = Access(space, rng, 0, NOW_MS), Access(twin, rng, 0, NOW_MS)
+        assert run(space, *words, access=access) == run(twin, *words, access=other)
+        assert Counter(access.effects) == Counter(other.effects) and contents(space) == contents(twin)
+        assert (space.counts(), database.slots_used) == (twin.counts(), twin.by_id[0].slots_used)
+        assert all(space.next_due() <= deadline_ms for _, deadline_ms in database.deadlines())
+        check_pages(database)
+        check_counts(space)
+        if rng.random() < 0.3:
+            access.rollback()
+            other.rollback()
+            assert contents(space) == before
+        for effect in access.effects:
+            effect.apply(follower)
+        assert contents(follower) == contents(space)
+        if rng.random() < 0.7:
+            rest(database)
+
+
+def test_a_block_changes_each_page_once_and_fills_it(monkeypatch):
+    (space, database), changes, put = taking_new(), [], table.PageTable._put
+    monkeypatch.setattr(table.PageTable, "_put", lambda *given: changes.append(put(*given)))
+    keys = sorted((b"{tag}%d" % number for number in range(4 * table.PAGE_KEYS_MAX)), key=crc32)
+    for some in (keys[:100], keys[100:]):
+        block = blocks.block_of([b""] * len(some), [b"v"] * len(some), [0] * len(some))
+        assert run(space, "MAKO.LOAD", "NX", block.encode(), *some) == []
+    assert [each[0] for each in database.resting.table.pages_of(slot_of(keys[0]))] == [table.PAGE_KEYS_MAX] * 4
+    assert len(changes) == 5 and database.last_use(keys[0], 0) == NOW_MS and not database.uses.recent.keys() & keys
+
+
+def test_a_block_passes_over_a_page_that_cannot_be_split(monkeypatch):
+    space, database = taking_new()
+    monkeypatch.setattr(table, "PAGE_KEYS_MAX", 1)
+    for key in ("{same}plumless", "{same}buckeroo"):
+        assert run(space, "MAKO.LOAD", "NX", blocks.block_of([b""], [b"v"], [0]).encode(), key) == []
+    assert (database.size, database.resting.table.count) == (22, 21)
+    check_counts(space)
+
+
+@pytest.mark.parametrize(("tag", "body"), [("1", b"\x01f"), ("2", b"\x01a\x01a"), ("4", b"\x7f"), ("m", b"none")])
+def test_a_bad_value_takes_its_whole_block_out_of_the_pages(tag, body):
+    space, database = taking_new()
+    before, access = (contents(space), database.slots_used), Access(space, Random(1), 0, NOW_MS)
+    block = blocks.Block([b""] * 3, b"s%bs" % tag.encode(), [b"v", body, b"v"], [0, 0, NOW_MS + 1])
+    assert run(space, "MAKO.LOAD", "NX", block.encode(), *"abc", access=access) == "ERR Bad data format"
+    assert (contents(space), database.slots_used) == before and not access.effects and not access.undo
+    check_counts(space)
+
+
+@pytest.mark.parametrize(("wanted", "event"), [(events.NEW, b"new"), (events.GENERIC, b"restore")])
+def test_the_keys_of_a_block_are_announced(wanted, event):
+    space, _ = taking_new()
+    space.config.notify_events = wanted
+    access = Access(space, Random(1), 0, NOW_MS)
+    run(space, "MAKO.LOAD", "NX", blocks.block_of([b""], [b"v"], [0]).encode(), "k", access=access)
+    assert access.notices == [(wanted, event, b"k", 0)]
