@@ -71,7 +71,7 @@ HOT = {
     "watching wire looks locality",
     "makoredis/server/request": "* delays/* -metadata",
     "makoredis/server/crossshard": "* -escalation",
-    "makoredis/copying/loader": "bulk sizes",
+    "makoredis/copying/loader": "bulk rdb_batches sizes",
 }
 """What each request or entry goes through; and each byte of a value and each key of a copy. A folder is one *group*.
 

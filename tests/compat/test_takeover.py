@@ -15,10 +15,10 @@ import redis
 
 from makoredis.admin.tools import rdb_tool
 from makoredis.client.wire import Address, Failed
-from makoredis.copying.from_redis.rdb_import import batches_of
 from makoredis.copying.from_redis.replay import HistoryWriter
 from makoredis.copying.from_redis.takeover import KEPT_MAX
 from makoredis.copying.from_redis.verify import verify
+from makoredis.copying.loader.rdb_batches import batches_of
 from makoredis.copying.loader.target import Target
 from makoredis.data.rdb import listpack, types
 from resp.encode import encode_command

@@ -14,7 +14,6 @@ Invariants:
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from dataclasses import replace
 from itertools import islice
 from math import inf
 from operator import gt, lt
@@ -62,7 +61,8 @@ class HeldDeadlines:
         self._hold_fields(entry.db, entry.key, entry.value)
         if not entry.deadline_ms:
             return entry
-        return replace(entry, deadline_ms=self._hold(entry.db, [entry.key], entry.deadline_ms))
+        held_ms = self._hold(entry.db, [entry.key], entry.deadline_ms)
+        return Entry(entry.db, entry.key, entry.value, held_ms, entry.position)
 
     def hold_command(self, db: int, request: Request) -> Request:
         """A write, whose name is in capitals, as it is to be sent.

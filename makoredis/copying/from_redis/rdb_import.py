@@ -9,26 +9,24 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
+from itertools import chain
 from pathlib import Path
 
 from makoredis.base.record import record
 from makoredis.client.progress import Progress
-from makoredis.client.wire import BATCH_BYTES, BATCH_KEYS, READ_BYTES, Address, Failed, Refused, shown
+from makoredis.client.wire import READ_BYTES, Address, Failed, Refused, shown
 from makoredis.copying.from_redis.definitions import define, taken_entries, usable_entries
 from makoredis.copying.from_redis.export import libraries_of
 from makoredis.copying.loader.copy_mark import CopyMark, checksum, is_empty
 from makoredis.copying.loader.load import Existing, Load, ending_with
+from makoredis.copying.loader.rdb_batches import batches_of, divided
 from makoredis.copying.loader.target import Target, as_dict
-from makoredis.data.rdb.file import Entry, FileFacts, Library, Section, read_file
+from makoredis.data.rdb.file import Entry, FileFacts, Library, Section
 from makoredis.data.rdb_io.errors import BadFormat
-from makoredis.search.rdb.decode import read_section
-from makoredis.server.transfer.standby_position import POSITION_KEY
 
 _LIBRARY_NAME = re.compile(rb"#![^\n]*\sname=[\"']?(\w+)", re.IGNORECASE)
 _PADDING = re.compile(rb"([0-9a-f]{40})?[\s\0]*").fullmatch
 """This may follow an RDB file. `redis-cli --rdb -` leaves the mark that ends a diskless transfer."""
-
-_Item = Entry | Library | Section
 
 
 @record
@@ -100,7 +98,7 @@ class Import:
             self._libraries = [(b"FUNCTION", b"LOAD", *[b"REPLACE"] * replaces, source) for source in sources]
             load.check([*self._libraries, *((b"MAKO", b"DEFINE", *each) for each in catalog.items())])
 
-    def write(self, prepare: Callable[[Entry], Entry] = lambda entry: entry) -> None:
+    def write(self, prepare: Callable[[Entry], Entry] | None = None) -> None:
         """Writes the definitions, and each key as `prepare` returns it."""
         load = self._load
         load.target.repeatable(lambda wire: define(wire, self.contents.catalog))
@@ -110,7 +108,8 @@ class Import:
             except Refused:  # an earlier attempt, or the import of another master, may have loaded it
                 if words[-1] not in libraries_of(load.target.wire()):
                     raise
-        load.write(load.requests(load.gathered(map(prepare, _entries_again(self._path, self._now_ms)))))
+        entries = chain.from_iterable(_batches_again(self._path, self._now_ms))
+        load.write(load.requests(load.gathered(entries if prepare is None else map(prepare, entries), by_slots=True)))
 
 
 def library_name(source: bytes) -> bytes:
@@ -127,11 +126,10 @@ def _inspect(load: Load, path: Path, now_ms: int) -> tuple[Contents, list[bytes]
     progress = Progress(sys.stderr, path.stat().st_size)
     try:
         for batch in batches_of(path, facts):
-            entries = [item for item in batch if isinstance(item, Entry)]
-            alive = [entry for entry in entries if not _is_expired(entry, now_ms)]
-            expired += len(entries) - len(alive)
-            sources += [item.source for item in batch if isinstance(item, Library)]
-            for item in batch:
+            alive, others = divided(batch, now_ms)
+            expired += len(batch) - len(alive) - len(others)
+            sources += [item.source for item in others if isinstance(item, Library)]
+            for item in others:
                 if isinstance(item, Section):
                     usable = usable_entries(item.content)
                     catalog.update(usable)
@@ -160,31 +158,9 @@ def _check_free(load: Load, catalog: dict[bytes, bytes], sources: list[bytes]) -
         raise Failed(f"{len(taken):,} function libraries exist already, the first is {shown(taken[0])} {remedy}")
 
 
-def _entries_again(path: Path, now_ms: int) -> Iterator[Entry]:
+def _batches_again(path: Path, now_ms: int) -> Iterator[list[Entry]]:
     try:
         for batch in batches_of(path):
-            for item in batch:
-                if isinstance(item, Entry) and not _is_expired(item, now_ms):
-                    yield item
+            yield divided(batch, now_ms)[0]
     except BadFormat as error:
         raise Failed(f"{path} has changed: {error}") from None
-
-
-def batches_of(path: Path, facts: FileFacts | None = None) -> Iterator[list[_Item]]:
-    """The items of a file, as many together as fit into a batch by number and by their bytes in the file."""
-    batch: list[_Item] = []
-    began_at = 0
-    with path.open("rb") as file:
-        for item in read_file(file, read_section, facts):
-            if isinstance(item, Entry) and item.key == POSITION_KEY:  # the file is a standby's
-                continue
-            batch.append(item)
-            if len(batch) >= BATCH_KEYS or item.position - began_at >= BATCH_BYTES:
-                yield batch
-                batch, began_at = [], item.position
-    if batch:
-        yield batch
-
-
-def _is_expired(entry: Entry, now_ms: int) -> bool:
-    return 0 < entry.deadline_ms <= now_ms

@@ -11,7 +11,8 @@ from makoredis.base.ids import SLOT_COUNT
 from makoredis.client.wire import Address, Refused, Wire, Words, database_sizes, is_unavailable, plain
 from makoredis.commands.table import TABLE, CommandRow
 from makoredis.copying.from_redis.definitions import catalog_of
-from makoredis.copying.from_redis.rdb_import import batches_of, library_name
+from makoredis.copying.from_redis.rdb_import import library_name
+from makoredis.copying.loader.rdb_batches import batches_of
 from makoredis.copying.loader.target import Request, Target, as_dict
 from makoredis.data.rdb.file import Entry, Library
 from makoredis.data.slots import slot_of

@@ -13,7 +13,7 @@ from pathlib import Path
 from makoredis.client.progress import Progress
 from makoredis.client.wire import Failed, Refused, Wire, ask_in_databases, database_sizes, error_text, shown
 from makoredis.copying.from_redis.export import libraries_of
-from makoredis.copying.from_redis.rdb_import import batches_of
+from makoredis.copying.loader.rdb_batches import batches_of
 from makoredis.copying.loader.requests import field_deadlines
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.file import Entry, FileFacts, Library

@@ -4,6 +4,7 @@ A load reads its keys twice. The first pass proves that the target will take the
 
 * `target`: the connection, and ways to try a command without executing it
 * `bulk`, `requests`: the commands that create many small keys, or one other key
+* `rdb_batches`: the keys of an RDB file, a few at a time
 * `sizes`, `capacity`: what the keys will take, and whether the nodes have it
 * `load`: the two passes
 * `evictions`: notices that the target has evicted keys of the copy

@@ -17,8 +17,12 @@ from makoredis.server.transfer.standby_position import POSITION_KEY
 
 KEY_BYTES_MAX: Final = 64 << 10
 """A key with up to this much memory is sent in its packed form, which spares both sides the conversion to RDB."""
-OPEN_BULKS_MAX = 64
+OPEN_BULKS_MAX: Final = 64
 """Entries wait for a full bulk in at most this many pairs of a database and a shard."""
+GROUP_SLOTS: Final = 64
+OPEN_GROUPS_MAX: Final = SLOT_COUNT // GROUP_SLOTS + OPEN_BULKS_MAX
+"""The same for groups of slots, which is a window of 40 MiB. A file has its keys in no order, and a node adds eight
+keys to the pages of one slot much faster than to those of eight."""
 _ONE_SHARD = [0] * SLOT_COUNT
 
 
@@ -97,8 +101,19 @@ def _entries_in(database: Database, number: int, keys: list[bytes]) -> Iterator[
             yield Entry(number, key, value, database.deadline(key), 0)
 
 
-def gathered(entries: Iterable[Entry], shard_of_slot: list[int]) -> Iterator[Item]:
-    """Yields the same keys, the small ones in bulks of one shard each."""
+def groups_of(shard_of_slot: list[int]) -> list[int]:
+    """Returns a number for each slot, which it shares with up to `GROUP_SLOTS` neighbours in its shard."""
+    seen: dict[int, int] = {}
+    numbers: dict[tuple[int, int], int] = {}
+    groups: list[int] = []
+    for shard in shard_of_slot:
+        rank = seen[shard] = seen.get(shard, -1) + 1
+        groups.append(numbers.setdefault((shard, rank // GROUP_SLOTS), len(numbers)))
+    return groups
+
+
+def gathered(entries: Iterable[Entry], group_of_slot: list[int], open_max: int = OPEN_BULKS_MAX) -> Iterator[Item]:
+    """Yields the same keys, the small ones in bulks of one group of slots each."""
     bulks: dict[int, Bulk] = {}
     keys_max, bytes_max = blocks.BLOCK_KEYS, blocks.BLOCK_BYTES
     for entry in entries:
@@ -107,10 +122,10 @@ def gathered(entries: Iterable[Entry], shard_of_slot: list[int]) -> Iterator[Ite
         if size > KEY_BYTES_MAX or not blocks.is_loadable(value):
             yield entry
             continue
-        name = db * SLOT_COUNT + shard_of_slot[slot_of(key)]
+        name = db * SLOT_COUNT + group_of_slot[slot_of(key)]
         bulk = bulks.get(name)
         if bulk is None:
-            if len(bulks) >= OPEN_BULKS_MAX:
+            if len(bulks) >= open_max:
                 yield bulks.pop(next(iter(bulks)))
             bulk = bulks[name] = Bulk(db, [], [], [])
         bulk.keys.append(key)

@@ -14,7 +14,7 @@ from makoredis.base.ids import SLOT_COUNT
 from makoredis.client.progress import Progress
 from makoredis.client.wire import BATCH_KEYS, Failed, Refused, Words, error_text, shown
 from makoredis.commands.dump import KEY_EXISTS
-from makoredis.copying.loader.bulk import Item, entries_of, gathered
+from makoredis.copying.loader.bulk import OPEN_GROUPS_MAX, Item, entries_of, gathered, groups_of
 from makoredis.copying.loader.capacity import Capacity
 from makoredis.copying.loader.copy_mark import is_empty
 from makoredis.copying.loader.evictions import Evictions
@@ -91,18 +91,26 @@ class Load:
         """Makes the second pass fail at a key that exists, instead of overwriting it."""
         self._existing = Existing.REFUSED
 
-    def gathered(self, entries: Iterable[Entry]) -> Iterable[Item]:
-        """Returns keys of any order as they are best checked and sent."""
-        return gathered(entries, self._shard_of_slot) if self._takes_blocks else entries
+    def gathered(self, entries: Iterable[Entry], *, by_slots: bool = False) -> Iterable[Item]:
+        """Returns keys of any order as they are best checked, or `by_slots` as they are best sent.
+
+        Cold values go into no pages, and a first start with them has no room for a large window.
+        """
+        if not self._takes_blocks:
+            return entries
+        if by_slots and not self._cold_limit:
+            return gathered(entries, groups_of(self._shard_of_slot), OPEN_GROUPS_MAX)
+        return gathered(entries, self._shard_of_slot)
 
     def requests(self, items: Iterable[Item]) -> Iterator[Request]:
         """Yields the commands that create some keys."""
         mode = b"REPLACE" if self._replaces else b"NX"
+        has_shards = self._takes_blocks and any(self._shard_of_slot)
         for item in self._as_taken(items):
             if isinstance(item, Entry):
                 yield from self._requests_of(item)
                 continue
-            for bulk in item.by_shard(self._shard_of_slot):
+            for bulk in item.by_shard(self._shard_of_slot) if has_shards else [item]:
                 values = blocks.block_of([b""] * len(bulk.keys), bulk.values, bulk.deadlines).encode()
                 yield bulk.db, (LOAD, mode, values, *bulk.keys)
 

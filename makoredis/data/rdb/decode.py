@@ -18,7 +18,7 @@ from makoredis.data.rdb_io.errors import BadFormat, EmptyCollection
 from makoredis.data.rdb_io.module import skip_content
 from makoredis.data.rdb_io.reader import Reader
 from makoredis.data.values import Hash, List, Set, SortedSet, Value
-from resp.numbers import integer_text
+from makoredis.data.values.packed import PAYLOAD_BYTES_MAX, entry_of, integer_entry, pack, score_entry
 
 Templates = dict[int, list[bytes]]
 """The names of fields that a file's hashes share, by the id of their template."""
@@ -31,8 +31,10 @@ def read_value(reader: Reader, type: int, version: int, templates: Templates = _
     Raises: BadFormat; EmptyCollection when that is all that is wrong.
     """
     is_valkey = version >= types.VERSION_VALKEY
-    read = (_VALKEY_READERS if is_valkey else _READERS).get(type)
     try:
+        if type == types.STRING:
+            return reader.string()
+        read = (_VALKEY_READERS if is_valkey else _READERS).get(type)
         if read is not None:
             return read(reader)
         if not is_valkey and types.HASH_TEMPLATE_LISTPACK <= type <= types.HASH_TEMPLATE_ID:
@@ -62,6 +64,14 @@ def skip_key_notes(reader: Reader) -> None:
 def read_strings(reader: Reader) -> list[bytes]:
     """Reads a count, and that many strings."""
     return [reader.string() for _ in range(reader.length())]
+
+
+def _is_small(data: bytes) -> bool:
+    """Returns whether a listpack or intset is converted straight to the packed form, without a dict or set.
+
+    If `from_packed` refuses the result, the long way follows: it names the fault, or sorts the members.
+    """
+    return len(data) < PAYLOAD_BYTES_MAX
 
 
 # -- lists
@@ -117,12 +127,23 @@ def _read_set(reader: Reader) -> Value:
     return _set(read_strings(reader))
 
 
+def _packed_set(members: list[bytes | int], is_small: bool) -> Set:
+    try:
+        if is_small:
+            return Set.from_packed(pack(members))
+    except ValueError:
+        pass
+    return _set(listpack.texts(members))
+
+
 def _read_intset(reader: Reader) -> Value:
-    return _set([integer_text(number) for number in decode_intset(reader.string())])
+    data = reader.string()
+    return _packed_set(decode_intset(data), _is_small(data))
 
 
 def _read_set_listpack(reader: Reader) -> Value:
-    return _set(listpack.texts(listpack.decode(reader.string())))
+    data = reader.string()
+    return _packed_set(listpack.decode(data), _is_small(data))
 
 
 def _read_set_listpack_deadlines(reader: Reader) -> Value:
@@ -180,6 +201,27 @@ def _packed_sorted_set(elements: list[bytes | int]) -> SortedSet:
     return _sorted_set(listpack.texts(elements[::2]), scores)
 
 
+def _read_sorted_set_listpack(reader: Reader) -> Value:
+    data = reader.string()
+    elements = listpack.decode(data)
+    try:
+        if _is_small(data) and len(elements) % 2 == 0:
+            return SortedSet.from_packed(_scored_entries(elements))
+    except ValueError:
+        pass
+    return _packed_sorted_set(elements)
+
+
+def _scored_entries(elements: list[bytes | int]) -> bytes:
+    """Packs alternating members and scores. Raises: ValueError for a score that is no number."""
+    entries: list[bytes] = []
+    for at in range(0, len(elements), 2):
+        member, score = elements[at], elements[at + 1]
+        entries.append(entry_of(member) if isinstance(member, bytes) else integer_entry(member))
+        entries.append(score_entry(float(score) if isinstance(score, int) else float(score)))  # noqa: RUF034 - compiled
+    return b"".join(entries)
+
+
 # -- hashes
 
 
@@ -194,6 +236,17 @@ def _hash(words: list[bytes]) -> Hash:
 
 def _read_hash(reader: Reader) -> Value:
     return _hash([reader.string() for _ in range(2 * reader.length())])
+
+
+def _read_hash_listpack(reader: Reader) -> Value:
+    data = reader.string()
+    words = listpack.decode(data)
+    try:
+        if _is_small(data):
+            return Hash.from_packed(pack(words))
+    except ValueError:
+        pass
+    return _hash(listpack.texts(words))
 
 
 def _read_hash_of_template(reader: Reader, type: int, templates: Templates) -> Value:
@@ -275,8 +328,7 @@ def _with_deadlines(words: list[bytes], deadlines: list[int]) -> Hash:
     return value
 
 
-_READERS: dict[int, Callable[[Reader], Value]] = {
-    types.STRING: Reader.string,
+_READERS: Final[dict[int, Callable[[Reader], Value]]] = {
     types.LIST: _read_list,
     types.SET: _read_set,
     types.SORTED_SET_PRINTED: _read_sorted_set_printed,
@@ -290,8 +342,8 @@ _READERS: dict[int, Callable[[Reader], Value]] = {
     types.HASH_ZIPLIST: lambda reader: _hash(listpack.texts(decode_ziplist(reader.string()))),
     types.LIST_QUICKLIST: _read_quicklist,
     types.STREAM: lambda reader: read_stream(reader, 1),
-    types.HASH_LISTPACK: lambda reader: _hash(listpack.texts(listpack.decode(reader.string()))),
-    types.SORTED_SET_LISTPACK: lambda reader: _packed_sorted_set(listpack.decode(reader.string())),
+    types.HASH_LISTPACK: _read_hash_listpack,
+    types.SORTED_SET_LISTPACK: _read_sorted_set_listpack,
     types.LIST_QUICKLIST_2: _read_quicklist_2,
     types.STREAM_2: lambda reader: read_stream(reader, 2),
     types.SET_LISTPACK: _read_set_listpack,

@@ -13,7 +13,6 @@ from makoredis.data.config import DataConfig
 from makoredis.data.rdb import types
 from makoredis.data.rdb.decode import Templates, read_strings, read_value, skip_key_notes
 from makoredis.data.rdb.encode import type_of, write_value
-from makoredis.data.rdb.items import Entry as Entry
 from makoredis.data.rdb.items import Library as Library
 from makoredis.data.rdb.items import Section as Section
 from makoredis.data.rdb.payload import FOOTER_BYTES
@@ -39,6 +38,19 @@ _REFUSED_OF_VALKEY = {
     types.VALKEY_OPCODE_SLOT_IMPORT: "an unfinished slot migration (finish or cancel it in Valkey, and save again)",
     types.VALKEY_OPCODE_COMMAND: "a command between the keys, as a replica receives them (save again in Valkey)",
 }
+
+
+class Entry:
+    """A key of a file."""
+
+    def __init__(self, db: int, key: bytes, value: Value, deadline_ms: int, position: int) -> None:
+        self.db = db
+        self.key = key
+        self.value = value
+        self.deadline_ms = deadline_ms
+        """0 = none. It may have passed."""
+        self.position = position
+        """How many bytes of the file have been read."""
 
 
 class FileFacts:

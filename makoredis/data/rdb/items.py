@@ -1,22 +1,8 @@
-"""The items of an RDB file. They are apart from `file`, which records would keep from being compiled."""
+"""The other items of an RDB file. They are apart from `file`, which records would keep from being compiled."""
 
 from typing import Any
 
 from makoredis.base.record import record
-from makoredis.data.values import Value
-
-
-@record
-class Entry:
-    """A key of a file."""
-
-    db: int
-    key: bytes
-    value: Value
-    deadline_ms: int
-    """0 = none. It may have passed."""
-    position: int
-    """How many bytes of the file have been read."""
 
 
 @record

@@ -11,9 +11,12 @@ from collections.abc import Iterable
 from struct import Struct
 from typing import Final
 
+from mypy_extensions import i64
+
 from makoredis.data.listpack import exceeds_limit, trailer_bytes
 from makoredis.data.rdb.types import QUICKLIST_PACKED, QUICKLIST_PLAIN
 from makoredis.data.rdb_io.errors import BadFormat
+from makoredis.data.rdb_io.reader import signed_at
 from makoredis.data.values.packed import BYTE, integer_of
 from resp.numbers import integer_text
 
@@ -132,17 +135,16 @@ def decode(pack: bytes) -> list[bytes | int]:
     """
     if len(pack) <= HEADER_BYTES:
         raise BadFormat("listpack shorter than its header")
-    header: tuple[int, int] = _HEADER.unpack_from(pack)
-    total, count = header
-    if total != len(pack) or pack[-1] != END:
+    total, count = signed_at(pack, 0, 4) & 0xFFFFFFFF, signed_at(pack, 4, 2) & 0xFFFF
+    if total != len(pack) or pack[total - 1] != END:
         raise BadFormat("listpack of a wrong length")
     elements: list[bytes | int] = []
-    at, end = HEADER_BYTES, total - 1
+    at, end = i64(HEADER_BYTES), total - 1
     while at < end:
-        first = pack[at]
+        first: i64 = pack[at]
         if first < 0x80:  # most are small integers and short strings: without a call for each
-            size = 1
-            element: bytes | int = first
+            size: i64 = 1
+            element: bytes | int = int(first)
         elif first < 0xC0:
             size = first - 0x7F
             element = pack[at + 1 : at + size]
@@ -152,7 +154,7 @@ def decode(pack: bytes) -> list[bytes | int]:
             elements.append(element)
             at += size + 1
             continue
-        trailer = _trailer(size)
+        trailer = _trailer(int(size))
         if trailer[0] == 0 and pack[at + size] != 0:
             trailer = _shortened(trailer)
         after = at + size + len(trailer)
@@ -169,27 +171,19 @@ def texts(elements: list[bytes | int]) -> list[bytes]:
     return [element if isinstance(element, bytes) else integer_text(element) for element in elements]
 
 
-_FIXED_INTEGERS = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}
-
-
-def _decode_element(pack: bytes, at: int) -> tuple[bytes | int, int]:
-    """The element at a place, and its size without the trailer."""
-    first = pack[at]
-    if first < 0x80:
-        return first, 1
-    if first < 0xC0:
-        size = first & 0x3F
-        return pack[at + 1 : at + 1 + size], 1 + size
+def _decode_element(pack: bytes, at: i64) -> tuple[bytes | int, i64]:
+    """Returns an element that is no short string or small integer, and its size without the trailer."""
+    first: i64 = pack[at]
     if first < 0xE0:
         value = (first & 0x1F) << 8 | pack[at + 1]
-        return value - 0x2000 if value >= 0x1000 else value, 2
+        return int(value - 0x2000 if value >= 0x1000 else value), 2
     if first < 0xF0:
         size = (first & 0x0F) << 8 | pack[at + 1]
         return pack[at + 2 : at + 2 + size], 2 + size
     if first == 0xF0:
-        size = int.from_bytes(pack[at + 1 : at + 5], "little")
+        size = signed_at(pack, at + 1, 4) & 0xFFFFFFFF
         return pack[at + 5 : at + 5 + size], 5 + size
-    width = _FIXED_INTEGERS.get(first)
-    if width is None:
+    if first > 0xF4:
         raise BadFormat("listpack element of an unknown encoding")
-    return int.from_bytes(pack[at + 1 : at + 1 + width], "little", signed=True), 1 + width
+    width: i64 = 8 if first == 0xF4 else first - 0xEF
+    return int(signed_at(pack, at + 1, width)), 1 + width

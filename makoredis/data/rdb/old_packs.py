@@ -4,10 +4,13 @@ Every length is checked against the bytes that are there.
 """
 
 from collections.abc import Sequence
-from operator import ge
 from struct import Struct
+from typing import Final
+
+from mypy_extensions import i64
 
 from makoredis.data.rdb_io.errors import BadFormat
+from makoredis.data.rdb_io.reader import signed_at
 
 _ZIPLIST_HEADER = Struct("<IIH")
 _ZIPLIST_END = 0xFF
@@ -17,6 +20,7 @@ _COUNT_UNKNOWN = 0xFFFF
 _ZIPMAP_END = 0xFF
 _ZIPMAP_LONG = 0xFE
 _INTSET_HEADER = Struct("<II")
+_INTSET_HEADER_BYTES: Final = 8
 _INTSET_FORMATS = {2: "h", 4: "i", 8: "q"}
 
 
@@ -100,17 +104,21 @@ def _zipmap_length(pack: bytes, at: int) -> tuple[int, int]:
     return int.from_bytes(pack[at + 1 : at + 5], "little"), at + 5
 
 
-def decode_intset(pack: bytes) -> list[int]:
-    """The members, ascending. Raises: BadFormat."""
-    if len(pack) < _INTSET_HEADER.size:
+def decode_intset(pack: bytes) -> list[bytes | int]:
+    """The members, ascending, as `listpack.decode` gives integers. Raises: BadFormat."""
+    if len(pack) < _INTSET_HEADER_BYTES:
         raise BadFormat("intset shorter than its header")
-    width, count = _INTSET_HEADER.unpack_from(pack)
-    letter = _INTSET_FORMATS.get(width)
-    if letter is None or len(pack) != _INTSET_HEADER.size + width * count:
+    width, count = signed_at(pack, 0, 4), signed_at(pack, 4, 4) & 0xFFFFFFFF
+    if width not in (2, 4, 8) or len(pack) != _INTSET_HEADER_BYTES + width * count:
         raise BadFormat("intset of a wrong length")
-    members = list(Struct(f"<{count}{letter}").unpack_from(pack, _INTSET_HEADER.size))
-    if any(map(ge, members, members[1:])):
-        raise BadFormat("intset out of order")
+    members: list[bytes | int] = []
+    before: i64 = 0
+    for rank in range(count):
+        member = signed_at(pack, _INTSET_HEADER_BYTES + width * rank, width)
+        if rank > 0 and member <= before:
+            raise BadFormat("intset out of order")
+        members.append(int(member))
+        before = member
     return members
 
 

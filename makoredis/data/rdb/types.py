@@ -16,7 +16,7 @@ VERSION_VALKEY: Final = 80
 VERSION_VALKEY_MAX = 81
 """Valkey 9.0 and 9.2. They share the types up to `STREAM_3` with Redis and number later ones independently."""
 
-STRING = 0
+STRING: Final = 0
 LIST = 1
 SET = 2
 SORTED_SET_PRINTED = 3

@@ -3,7 +3,7 @@
 As in Redis, liblzf does the work. It checks every token against the bounds of its input and output.
 """
 
-from typing import Final
+from typing import Any, Final
 
 import lzf
 
@@ -11,6 +11,7 @@ from makoredis.data.rdb_io.errors import BadFormat
 
 _GROWTH_MAX: Final = 88
 """A token of three bytes stands for 264 at most. So a false length allocates no more than a true one could."""
+_decompress: Final[Any] = lzf.decompress
 
 
 def decompress(data: bytes, size: int) -> bytes:
@@ -19,7 +20,7 @@ def decompress(data: bytes, size: int) -> bytes:
     Raises: BadFormat when that is not what comes out.
     """
     try:
-        out: bytes | None = lzf.decompress(data, size) if 0 < size <= _GROWTH_MAX * len(data) else b""
+        out: bytes | None = _decompress(data, size) if 0 < size <= _GROWTH_MAX * len(data) else b""
     except ValueError:
         raise BadFormat("compressed string that is cut off, or refers to before its beginning") from None
     if out is None or len(out) != size or (size == 0 and len(data) > 0):

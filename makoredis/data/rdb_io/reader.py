@@ -3,9 +3,12 @@
 from struct import Struct
 from typing import Final, Protocol
 
+from mypy_extensions import i64
+
 from makoredis.data.rdb_io.crc64 import crc64
 from makoredis.data.rdb_io.errors import BadFormat
 from makoredis.data.rdb_io.lzf import decompress
+from resp.numbers import integer_text
 
 _unpack_double: Final = Struct("<d").unpack
 _CHUNK_BYTES: Final = 1 << 20
@@ -18,9 +21,20 @@ _SHORT: Final = 0x40
 """What begins with a lower byte has that as its length."""
 _SPECIAL: Final = 0xC0
 """What begins with a higher byte is no length, but a string in another form."""
-_INTEGER_WIDTHS = {0: 1, 1: 2, 2: 4}
 _COMPRESSED: Final = 3
+"""The forms below this one are integers of 1, 2 and 4 bytes."""
 _SPECIAL_DOUBLES = {253: float("nan"), 254: float("inf"), 255: float("-inf")}
+
+
+def signed_at(data: bytes, at: i64, width: i64) -> i64:
+    """Returns a little-endian integer of 1 to 8 bytes in two's complement. Compiled, `int.from_bytes` is far slower."""
+    place = at + width - 1
+    number: i64 = data[place]
+    number = (number ^ 128) - 128
+    while place > at:
+        place -= 1
+        number = number * 256 + data[place]
+    return number
 
 
 class BinarySource(Protocol):
@@ -94,8 +108,9 @@ class Reader:
         return self._buffer[at]
 
     def integer(self, size: int, signed: bool = False) -> int:
-        """A little-endian integer of so many bytes."""
-        return int.from_bytes(self.take(size), "little", signed=signed)
+        """A little-endian integer of 1 to 8 bytes."""
+        data = self.take(size)
+        return int(signed_at(data, 0, size)) if signed else int.from_bytes(data, "little")
 
     def length(self) -> int:
         """A length or count."""
@@ -133,9 +148,8 @@ class Reader:
 
     def _special_string(self, form: int) -> bytes:
         """A string that is kept as an integer, or compressed."""
-        width = _INTEGER_WIDTHS.get(form)
-        if width is not None:
-            return b"%d" % int.from_bytes(self.take(width), "little", signed=True)
+        if form < _COMPRESSED:
+            return integer_text(signed_at(self.take(1 << form), 0, 1 << form))
         if form != _COMPRESSED:
             raise self.fail("a string of an unknown form")
         compressed_size, size = self.length(), self.length()

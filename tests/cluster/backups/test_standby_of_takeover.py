@@ -5,7 +5,7 @@ import signal
 import pytest
 
 from makoredis.admin.tools import rdb_tool
-from makoredis.copying.from_redis.rdb_import import batches_of
+from makoredis.copying.loader.rdb_batches import batches_of
 from makoredis.server.state.takeovers import SHIFT_MS
 from tests.cluster.archiving import ctl
 from tests.cluster.backups.test_standby import catch_up, following, stop
