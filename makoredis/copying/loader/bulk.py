@@ -23,7 +23,6 @@ GROUP_SLOTS: Final = 64
 OPEN_GROUPS_MAX: Final = SLOT_COUNT // GROUP_SLOTS + OPEN_BULKS_MAX
 """The same for groups of slots, which is a window of 40 MiB. A file has its keys in no order, and a node adds eight
 keys to the pages of one slot much faster than to those of eight."""
-_ONE_SHARD = [0] * SLOT_COUNT
 
 
 class Bulk:
@@ -90,7 +89,7 @@ def items_of(space: Keyspace) -> Iterator[Item]:
         while first <= POSITION_MAX:
             found = blocks.cut(database, first, POSITION_MAX)
             yield from Bulk(number, found.keys, found.values, blocks.deadlines_of(database, found.keys)).items()
-            yield from gathered(_entries_in(database, number, found.others), _ONE_SHARD)
+            yield from gathered(_entries_in(database, number, found.others), [])
             first = found.last + 1
 
 
@@ -113,7 +112,7 @@ def groups_of(shard_of_slot: list[int]) -> list[int]:
 
 
 def gathered(entries: Iterable[Entry], group_of_slot: list[int], open_max: int = OPEN_BULKS_MAX) -> Iterator[Item]:
-    """Yields the same keys, the small ones in bulks of one group of slots each."""
+    """Yields the same keys, the small ones in bulks of one group of slots each. An empty list makes one group."""
     bulks: dict[int, Bulk] = {}
     keys_max, bytes_max = blocks.BLOCK_KEYS, blocks.BLOCK_BYTES
     for entry in entries:
@@ -122,7 +121,7 @@ def gathered(entries: Iterable[Entry], group_of_slot: list[int], open_max: int =
         if size > KEY_BYTES_MAX or not blocks.is_loadable(value):
             yield entry
             continue
-        name = db * SLOT_COUNT + group_of_slot[slot_of(key)]
+        name = db * SLOT_COUNT + (group_of_slot[slot_of(key)] if len(group_of_slot) > 0 else 0)
         bulk = bulks.get(name)
         if bulk is None:
             if len(bulks) >= open_max:

@@ -100,17 +100,16 @@ class Load:
             return entries
         if by_slots and not self._cold_limit:
             return gathered(entries, groups_of(self._shard_of_slot), OPEN_GROUPS_MAX)
-        return gathered(entries, self._shard_of_slot)
+        return gathered(entries, self._shard_of_slot if self._has_shards else [])
 
     def requests(self, items: Iterable[Item]) -> Iterator[Request]:
         """Yields the commands that create some keys."""
         mode = b"REPLACE" if self._replaces else b"NX"
-        has_shards = self._takes_blocks and any(self._shard_of_slot)
         for item in self._as_taken(items):
             if isinstance(item, Entry):
                 yield from self._requests_of(item)
                 continue
-            for bulk in item.by_shard(self._shard_of_slot) if has_shards else [item]:
+            for bulk in item.by_shard(self._shard_of_slot) if self._has_shards else [item]:
                 values = blocks.block_of([b""] * len(bulk.keys), bulk.values, bulk.deadlines).encode()
                 yield bulk.db, (LOAD, mode, values, *bulk.keys)
 
@@ -126,6 +125,10 @@ class Load:
             for run in runs:
                 found[run.start : run.stop] = [number] * len(run)
         return found
+
+    @cached_property
+    def _has_shards(self) -> bool:
+        return any(self._shard_of_slot)
 
     def _requests_of(self, entry: Entry) -> Iterator[Request]:
         """The same in both passes."""
@@ -184,7 +187,8 @@ class Load:
         if not self._has_none and self.target.send([(item.db, (b"EXISTS", *item.keys))]) != [0]:
             return item.entries()
         slots = [*map(slot_of, item.keys)]
-        self._key_of_slot.update(zip(slots, item.keys))
+        if len(self._key_of_slot) < SLOT_COUNT:
+            self._key_of_slot.update(zip(slots, item.keys))
         self.sizes.add_small(slots, item.keys, item.values, item.deadlines)
         self.total += len(slots)
         return []

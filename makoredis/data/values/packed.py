@@ -364,8 +364,11 @@ def _has_repeated_name(packed: bytes, in_pairs: bool) -> bool:
     seen: i64 = 0
     while at < len(packed):
         end = end_of(packed, at)
-        mixed = 0 if end - at == 1 else 7 * (end - at) + i64(packed[end - 1]) + 11 * i64(packed[end - 2])
-        bit = i64(1) << (mixed % 61)
+        mixed: i64 = end - at
+        if mixed > 1:  # the byte before an empty string is another entry's
+            mixed = 7 * mixed + i64(packed[end - 1]) + 11 * i64(packed[end - 2])
+        bit: i64 = 1
+        bit <<= mixed % 61
         if seen & bit and find(packed, packed[at:end], in_pairs, 0, at)[0] >= 0:
             return True
         at, seen = end_of(packed, end) if in_pairs else end, seen | bit
