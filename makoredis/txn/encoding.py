@@ -9,6 +9,8 @@ from makoredis.base.record import wire_encode
 from makoredis.txn.entries import EntryPayload
 
 _COPIED_BYTES_MIN: Final = 4096
+_MAPPED_BYTES_MIN: Final = 32 << 20
+"""From this size on, malloc always maps fresh pages, and those that are not written take no memory."""
 
 
 def encode_payload(entry: EntryPayload) -> bytes:
@@ -21,7 +23,7 @@ def encode_payload(entry: EntryPayload) -> bytes:
         encoded = wire_encode(entry)
     except EncodeError as error:
         raise ClientError(f"ERR cannot write this to the log: {error}") from None
-    return encoded if len(encoded) < _COPIED_BYTES_MIN else bytes(memoryview(encoded))
+    return bytes(memoryview(encoded)) if _COPIED_BYTES_MIN <= len(encoded) < _MAPPED_BYTES_MIN else encoded
 
 
 def is_encoded_within(size_max: int, value: object) -> bool:

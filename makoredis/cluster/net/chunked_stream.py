@@ -15,6 +15,7 @@ A piece is a frame of its own: `PIECE`, a `PieceHead`, and its bytes.
 
 from collections import deque
 from collections.abc import Callable, Hashable, Iterator, Sequence
+from io import BytesIO
 from typing import Final
 from zlib import crc32
 
@@ -312,15 +313,16 @@ class Assembly:
         self.kept: dict[int, bytes] = {}
         """Values that either may leave out."""
         self._take_back = take_back
-        self._pieces: dict[int, list[bytes]] = {}
+        self._pieces: dict[int, BytesIO] = {}
+        """Each grows in place and is handed out without a copy. A list of pieces would leave its size in the heap."""
         self._values: dict[int, bytes] = {}
 
     def buffers(self) -> Iterator[Bytes]:
-        """What it keeps in memory."""
+        """What it keeps in memory. The views have to be dropped before the next piece is taken."""
         for values in (self.borrowed, self.kept, self._values):
             yield from values.values()
         for pieces in self._pieces.values():
-            yield from pieces
+            yield pieces.getbuffer()
 
     def unfinished(self) -> list[int]:
         """Returns the numbers of the messages and values of which only some pieces have come."""
@@ -339,17 +341,17 @@ class Assembly:
             self.kept.pop(head.number, None)
             self._take_back(-head.number)
             return None
-        pieces = self._pieces.setdefault(head.number, [])
-        pieces.append(frame[2])
+        pieces = self._pieces.setdefault(head.number, BytesIO())
+        pieces.write(frame[2])
         if head.left:
             return None
         del self._pieces[head.number]
         if head.is_value:
             place = self.kept if head.is_kept else self.borrowed if head.is_lent else self._values
-            place[head.number] = b"".join(pieces)
+            place[head.number] = pieces.getvalue()
             return None
         self.lately_borrowed = []
-        return self._fill(b"".join(pieces), head) if head.gaps else b"".join(pieces)
+        return self._fill(pieces.getvalue(), head) if head.gaps else pieces.getvalue()
 
     def _fill(self, sent: bytes, head: PieceHead) -> bytes:
         parts: list[Bytes] = []
