@@ -53,7 +53,7 @@ HOT = {
     "geo_arguments",
     "makoredis/commands/json": "arguments arrays changes documents path reads selectors",
     "makoredis/commands/lua": "crossing interpreter run engine scripts",
-    "makoredis/storage": "layout log disk engine synced store wal",
+    "makoredis/storage": "layout log disk engine separating_engine value_files synced store wal",
     "makoredis/txn": "authority gate encoding timing coordinator/* shard/* shard/commit/* -shard/recovery "
     "-shard/slot_migration dedup/sessions follower replica/dedup_table replica/definition_times "
     "replica/journal replica/replica replica/write_times watermark/tracker watermark/vectors",

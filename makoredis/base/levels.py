@@ -33,6 +33,9 @@ WAY_BACK: Final = 11
 LOG_STARTS: Final = 11
 """A leader's hello says where its logs start."""
 
+VALUE_FILES: Final = 11
+"""Long values of the log and of checkpoints are stored in files of their own."""
+
 LEVEL_MAX: Final = 11
 """CONTRIBUTING.md says how to add a level."""
 

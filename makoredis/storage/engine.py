@@ -89,8 +89,12 @@ UNPINNED_ROWS, UNPINNED_BYTES = 4096, 4 << 20
 """`unpinned_scan` reads at most about so much with one iterator."""
 _BOUND_BYTES = 32
 """The steps of a compaction are bounded by keys of this length."""
-_LAST_KEY = b"\xff" * _BOUND_BYTES
+LAST_KEY = b"\xff" * _BOUND_BYTES
 """Above every row."""
+_TABLE_NUMBER = re.compile(rb"^ (\d+):\d+\[", re.MULTILINE)
+_TABLE_FILE = re.compile(r"\d+\.ldb")
+_BAD_TABLE = re.compile(r"\.ldb: (Invalid argument|No such file|Input/output error)")
+"""How LevelDB reports a table that is cut off, missing or unreadable."""
 
 
 class Batch(Protocol):
@@ -137,6 +141,9 @@ class Engine(Reader, Protocol):
     def key_batches(self, start: bytes, stop: bytes, count: int) -> Iterator[list[bytes]]:
         """The keys of a range that may change meanwhile, so many at a time. An empty batch: it is still searching."""
 
+    def allow_value_files(self) -> None:
+        """Lets it keep long values in files that earlier releases cannot read."""
+
     def batch(self, ops: Iterable[Op]) -> Batch:
         """Makes changes ready for `write`."""
 
@@ -156,7 +163,7 @@ class Engine(Reader, Protocol):
         """Freezes what is there now for reading."""
 
     def approximate_size(self, start: bytes, stop: bytes) -> int:
-        """About how many bytes of table files the range takes; what is only in memory does not count."""
+        """About how many bytes of files the range takes; what is only in memory does not count."""
 
     def memory_bytes(self) -> int:
         """How much memory it takes beyond an empty one: what is not in a table yet, and blocks it has read."""
@@ -179,7 +186,7 @@ class Engine(Reader, Protocol):
     def flush(self) -> None:
         """Turns the write buffer into a table, which frees its memory. Blocks; does nothing once closed."""
 
-    def compact(self, start: bytes = b"", stop: bytes = _LAST_KEY) -> None:
+    def compact(self, start: bytes = b"", stop: bytes = LAST_KEY) -> None:
         """Rewrites a range's tables without deleted and overwritten rows. Blocks, until `close` at the latest."""
 
     def is_renewal_due(self) -> bool:
@@ -561,7 +568,7 @@ class LevelDbEngine:
     def _first_keys(self, start: bytes, stop: bytes, count: int) -> list[bytes]:
         """Finds the first keys of a range, in a search's thread."""
         with self._in_use():
-            rows = self.scan(start, stop)
+            rows = LevelDbEngine.scan(self, start, stop)  # a subclass would read values that are not needed
             keys = [key for key, _ in islice(rows, count)]
             rows.close()
         return keys
@@ -583,7 +590,10 @@ class LevelDbEngine:
         finally:
             cursor.close()
 
-    def batch(self, ops: Iterable[Op]) -> "plyvel.WriteBatch":
+    def allow_value_files(self) -> None:
+        """`SeparatingEngine` has them."""
+
+    def batch(self, ops: Iterable[Op]) -> Batch:
         with self._errors:
             return self._batch(ops, sync=False)
 
@@ -663,7 +673,7 @@ class LevelDbEngine:
         elif self._wal.is_changed():
             self._replace_log()
 
-    def snapshot(self) -> _LevelDbView:
+    def snapshot(self) -> Snapshot:
         with self._counted(waits=True), self._errors:
             view = _LevelDbView(self._db, self.place, self._pins, self._errors, self._in_use, self._replaced_tables)
         self._views = [*(each for each in self._views if each.keeps_tables), view]
@@ -712,25 +722,25 @@ class LevelDbEngine:
         return any(view.keeps_tables for view in self._views)
 
     def flush(self) -> None:
-        self._guard.flush(partial(self._compact_range, _LAST_KEY, _LAST_KEY))  # no table is in this range
+        self._guard.flush(partial(self._compact_range, LAST_KEY, LAST_KEY))  # no table is in this range
 
-    def compact(self, start: bytes = b"", stop: bytes = _LAST_KEY) -> None:
-        if stop == _LAST_KEY or self.buffered_bytes() > TABLE_BYTES // 2:
+    def compact(self, start: bytes = b"", stop: bytes = LAST_KEY) -> None:
+        if stop == LAST_KEY or self.buffered_bytes() > TABLE_BYTES // 2:
             self.flush()
         with self._counted(waits=True):
             while start < stop and not self._is_closing:
-                size = self.approximate_size(start, stop)
+                size = self._db.approximate_size(start, stop)
                 end = min(stop, self._step_end(start)) if size > COMPACTION_STEP_BYTES else stop
-                if size or stop == _LAST_KEY:
+                if size or stop == LAST_KEY:
                     self._guard.compact(partial(self._compact_range, start, end))
                 start = end
 
     def _step_end(self, start: bytes) -> bytes:
         """A key above `start` with about COMPACTION_STEP_BYTES of tables in between, found by bisection."""
-        low, high = int.from_bytes(start.ljust(_BOUND_BYTES, b"\0"), "big"), int.from_bytes(_LAST_KEY, "big")
+        low, high = int.from_bytes(start.ljust(_BOUND_BYTES, b"\0"), "big"), int.from_bytes(LAST_KEY, "big")
         while high - low > 1:
             middle = (low + high) // 2
-            if self.approximate_size(start, middle.to_bytes(_BOUND_BYTES, "big")) > COMPACTION_STEP_BYTES:
+            if self._db.approximate_size(start, middle.to_bytes(_BOUND_BYTES, "big")) > COMPACTION_STEP_BYTES:
                 high = middle
             else:
                 low = middle
@@ -771,14 +781,8 @@ class LevelDbEngine:
     def _close_db(self) -> None:
         if BAD_PAGES and not self._db.closed:
             # A compaction needs the GIL at a bad sector. `close` would wait for it with the GIL; this waits without.
-            self._db.compact_range(start=_LAST_KEY, stop=_LAST_KEY)
+            self._db.compact_range(start=LAST_KEY, stop=LAST_KEY)
         self._db.close()
-
-
-_TABLE_NUMBER = re.compile(rb"^ (\d+):\d+\[", re.MULTILINE)
-_TABLE_FILE = re.compile(r"\d+\.ldb")
-_BAD_TABLE = re.compile(r"\.ldb: (Invalid argument|No such file|Input/output error)")
-"""How LevelDB reports a table that is cut off, missing or unreadable."""
 
 
 @contextmanager

@@ -4,6 +4,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+from makoredis.storage import value_files
 from makoredis.storage.wal import names_in
 
 RECENT_FILES = 128
@@ -11,8 +12,12 @@ RECENT_FILES = 128
 interrupts that only for flushes, which stop at twelve."""
 
 
+def _is_full(size: int) -> bool:
+    return size >= value_files.FILE_BYTES
+
+
 class FileSizes:
-    """Remembers the sizes of complete tables. It lasts for one opening, because the next may reuse file numbers."""
+    """Remembers the sizes of complete files. It lasts for one opening, because the next may reuse file numbers."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -29,5 +34,8 @@ class FileSizes:
         tables = {name: int(name[:-4]) for name in sizes if name.endswith(".ldb") and name[:-4].isdigit()}
         newest = max(tables.values(), default=0)
         self._complete |= {name: sizes.pop(name) for name, number in tables.items() if number < newest - RECENT_FILES}
+        full = {name: number for name in sizes if (number := value_files.number_of(name)) and _is_full(sizes[name])}
+        newest = max(full.values(), default=0)
+        self._complete |= {name: sizes.pop(name) for name, number in full.items() if number < newest - RECENT_FILES}
         logs = sum(size for name, size in sizes.items() if name.endswith(".log"))
         return sum(self._complete.values()) + sum(sizes.values()), logs

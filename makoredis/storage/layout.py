@@ -9,7 +9,7 @@ A data directory:
     archives        how far each archiver has fetched the logs, if there is one
     unfetched/      log entries that only an archiver needs, which came with a snapshot
     ballast         filler, given up when the disk is full
-    db/             the ordered store (LevelDB)
+    db/             the ordered store (LevelDB), and the files with its long values (see `value_files.py`)
 
 Keys start with one letter for the table, then the shard. Integers are of 4 bytes unless said otherwise, big endian and
 unsigned, so byte order is number order:
@@ -29,6 +29,9 @@ unsigned, so byte order is number order:
     w shard generation db(2) slot(2) key                 value that is stored apart from its row (feature level 4)
     q shard number(8)                                    page of a list or a stream (level 4)
     r shard number(8)                                    says that this page exists
+    y file(8) offset(8) length(8)                        key of a value in a value file (level 11)
+
+From level 11 on, a row of `l`, `p` or `w` may be a pointer to its value, which only the engine sees.
 
 Every value starts with a CRC-32 over its key and the rest of it: a row that was changed, or that turns up at another
 key, is noticed here even if the store below did not.
@@ -64,7 +67,7 @@ long_crc32: Final[Any] = anycrc.Model("CRC32").calc
 _LONG_BYTES: Final = 4096
 
 
-def checksum_of(data: bytes, start: int) -> int:
+def checksum_of(data: bytes | memoryview, start: int) -> int:
     """Continues a CRC-32 over some more bytes."""
     checksum: int = long_crc32(data, start) if len(data) >= _LONG_BYTES else _crc32(data, start)
     return checksum
@@ -129,7 +132,7 @@ def seal(key: bytes, body: bytes) -> bytes:
 
 def is_sealed(key: bytes, value: bytes) -> bool:
     """Returns whether a row's checksum is that of its key and body."""
-    return value[: _CRC.size] == _CRC.pack(crc32(value[_CRC.size :], crc32(key)))
+    return value[: _CRC.size] == _CRC.pack(checksum_of(memoryview(value)[_CRC.size :], crc32(key)))
 
 
 def unseal(key: bytes, value: bytes, place: str) -> bytes:
@@ -160,13 +163,14 @@ _TABLE_NAMES = {
     b"w": "value of a state row",
     b"q": "page",
     b"r": "page number",
+    b"y": "note of a value file",
 }
 
 
 def describe_key(key: bytes) -> str:
     """A key in words, for messages."""
     name = _TABLE_NAMES.get(key[:1], "unknown row")
-    if len(key) < _SHARD_KEY.size:
+    if len(key) < _SHARD_KEY.size or key[:1] == b"y":
         return name
     shard = key_shard(key)
     if key[:1] == b"l":

@@ -15,8 +15,9 @@ from pathlib import Path
 from makoredis.base.ids import SLOT_COUNT, Index, ShardId
 from makoredis.base.record import changed
 from makoredis.consensus.types import HardState
+from makoredis.storage import value_files
 from makoredis.storage.blocks import BLOCK_TABLE
-from makoredis.storage.engine import Engine, Op, Ops, Reader
+from makoredis.storage.engine import Engine, Op, Ops, Reader, unpinned_scan
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import (
     BATCH_NUMBER_KEY,
@@ -37,6 +38,7 @@ from makoredis.storage.store import last_batch_number
 from makoredis.storage.synced import SyncedMark
 from makoredis.storage.tables import Gap, TableReader, batch_ops, read_manifest
 from makoredis.storage.torn import SoundWrites
+from makoredis.storage.wal import file_bytes
 
 _ROW_KEY = struct.Struct(">cIIHH")
 _PLACE = struct.Struct(">HH")
@@ -60,7 +62,7 @@ class LogEnd(Enum):
 
 
 def _is_sealed(key: bytes, value: bytes) -> bool:
-    return is_sealed(key, value) or (key[:1] == b"g" and not value)
+    return is_sealed(key, value) or (key[:1] == b"g" and not value) or value_files.is_pointer(key, value)
 
 
 def _is_record(key: bytes) -> bool:
@@ -111,6 +113,7 @@ class SoundCopy:
             self._write(batch_ops(write))
         self.is_cut = self._misses_synced(mark) or writes.is_damaged
         self.is_damaged |= self.is_cut
+        self._copy_values(database)
         new.write_ops([(DECIDED_KEY, None)], sync=False)  # it may be ahead of the logs that are left
         if self._gaps:  # a start must know every page, or it would use a number again
             notes = (b"r" + key[1:] for key, _ in new.scan(*table_range(b"q")))
@@ -158,6 +161,25 @@ class SoundCopy:
                 self._older_gaps[key] = self._older_gap_count
             ops.append((key, value))
         self.engine.write_ops(ops, sync=False)
+
+    def _copy_values(self, database: Path) -> None:
+        """Replaces each pointer by its value, so that the copy needs no value file. Only now are all pointers live."""
+        new = self.engine
+        for table in value_files.TABLES:
+            for key, row in unpinned_scan(new, *table_range(table)):
+                if value_files.is_pointer(key, row):
+                    new.write_ops([(key, self._value_at(database, key, row))], sync=False)
+        for note in value_files.notes_in(new):
+            self.is_damaged |= file_bytes(str(database / value_files.file_name(note.number))) < note.end
+            new.write_ops([(value_files.NOTE_TABLE + note.place, None)], sync=False)
+
+    def _value_at(self, database: Path, key: bytes, pointer: bytes) -> bytes | None:
+        try:
+            return value_files.read_value(str(database), key, pointer)
+        except Damaged:
+            self.is_damaged = True
+            self._dropped.add(key)
+            return None
 
     def _misses_synced(self, path: Path) -> bool:
         """Adds the copies of the latest writes, as a start does, and returns whether a synced one is still missing."""

@@ -12,18 +12,20 @@ from typing import Any
 from makoredis.base.errors import StorageError
 from makoredis.base.files import sync_directory
 from makoredis.base.ids import NodeId
+from makoredis.base.levels import VALUE_FILES
 from makoredis.storage.directory import ADMISSION_FIELDS, MARK_FILE, DataDirectory, Identity, check_identity
-from makoredis.storage.engine import WRITE_BUFFER_BYTES, WRITE_BUFFER_BYTES_MAX, Batch, Engine, LevelDbEngine, Ops
+from makoredis.storage.engine import WRITE_BUFFER_BYTES, WRITE_BUFFER_BYTES_MAX, Batch, Engine, Ops
 from makoredis.storage.errors import Damaged, DiskFull, FilesDeleted, read_failure
 from makoredis.storage.file_sizes import FileSizes
 from makoredis.storage.layout import BATCH_NUMBER_KEY, FORMAT_VERSION, seal, unseal
+from makoredis.storage.separating_engine import SeparatingEngine
 from makoredis.storage.space import BALLAST_BYTES, DISK_FREE_BYTES_MIN, DiskSpace
 from makoredis.storage.synced import SyncedMark
 from makoredis.storage.torn import find_torn_tail
 
 EngineOpener = Callable[[Path, bool], Engine]
 """Opens the store in a directory; True to create it, False if it must exist."""
-_new_engine: Callable[..., Engine] = LevelDbEngine
+_new_engine: Callable[..., Engine] = SeparatingEngine
 """A variable, so that a simulation can replace it in the compiled build too."""
 
 
@@ -171,6 +173,11 @@ class Store:
     def raise_level(self, level: int) -> None:
         """Notes that the stored forms of a later feature level may follow. Raises: StorageError."""
         self._change_identity(level=level)
+        self._apply_level(self.engine)
+
+    def _apply_level(self, engine: Engine) -> None:
+        if self.identity.level >= VALUE_FILES:
+            engine.allow_value_files()
 
     def keep_damage(self, reason: str) -> None:
         """Notes why the node waits for a repair; empty when it no longer does. Raises: StorageError."""
@@ -214,6 +221,7 @@ class Store:
     def _open_checked(self, create: bool) -> tuple[Engine, int]:
         """The engine and its batch number, which must not be behind the mark once the latest writes are there again."""
         engine = self._open_whole(create)
+        self._apply_level(engine)
         try:
             number = last_batch_number(engine)
             while (lost := self._mark.after(number)) is not None:

@@ -32,7 +32,7 @@ def compact(data: Path) -> None:
 def flip(data: Path, value: bytes) -> None:
     """In place, because a running node has its tables mapped."""
     count = 0
-    for table in (data / "db").glob("*.ldb"):
+    for table in [*data.glob("db/*.ldb"), *data.glob("db/*.values")]:
         with table.open("r+b") as file:
             for found in re.finditer(re.escape(value), file.read()):
                 file.seek(found.start())

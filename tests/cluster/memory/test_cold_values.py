@@ -159,6 +159,16 @@ def test_a_dump_has_the_values_on_disk(configured, tmp_path, is_at_stop):  # noq
     assert entries[3, b"long"].value == b"x" * 300_000
 
 
+def test_long_values_stay_out_of_leveldbs_journal_and_tables(new_server):
+    """There they would be written twice for the log, twice for the checkpoint, and again at each compaction."""
+    server = new_server(parameters={"cold-values": "yes"}).start()
+    client, values = server.client(), {b"%d" % number: b"%5d" % number * 20_000 for number in range(40)}
+    assert all(client.set(key, value) for key, value in values.items()) and client.save()
+    server.stop()
+    assert sum(each.stat().st_size for each in server.data.glob("db/*") if each.suffix != ".values") < 400_000
+    assert server.start().client().mget(list(values)) == list(values.values())
+
+
 def test_a_damaged_row_is_an_error_that_names_the_remedy(new_server):
     server = new_server(parameters={"cold-values": "yes"}).start()
     client = server.client()
@@ -169,7 +179,7 @@ def test_a_damaged_row_is_an_error_that_names_the_remedy(new_server):
     engine.compact()
     engine.close()
     client = server.start().client()
-    for table in (server.data / "db").glob("*.ldb"):
+    for table in [*server.data.glob("db/*.ldb"), *server.data.glob("db/*.values")]:
         with table.open("r+b") as file:
             content, at = file.read(), -1
             while (at := content.find(b"marker" * 2000, at + 1)) >= 0:

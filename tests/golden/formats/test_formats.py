@@ -40,7 +40,7 @@ from makoredis.data.values.stream_group import Consumer, Group, Pending, release
 from makoredis.data.values.stream_producers import Producers
 from makoredis.data.values.time_series import Rule, Settings
 from makoredis.data.values.vector_set import Vector, VectorSet
-from makoredis.storage import layout, log, state
+from makoredis.storage import layout, log, state, value_files
 from makoredis.storage.blocks import Head, block_op, block_row, head_of
 from makoredis.storage.directory import Identity
 from makoredis.txn.messages import Fate, Refusal, Way
@@ -196,6 +196,16 @@ def cold_rows(folder: Path) -> Iterator[str]:
         yield f"cold_row_{at:02}_{key.hex()}, {'deleted' if row is None else row[:200].hex()}"
 
 
+def value_file_rows(folder: Path) -> Iterator[str]:
+    """A value's file, its pointer and its note."""
+    folder.mkdir()
+    appender = value_files.Appender(value_files.ValueFiles(folder))
+    pointers, notes = appender.append([(b"pkey", layout.seal(b"pkey", b"value"))])
+    appender.finish()
+    yield from (f"value_file_{each.name}, {each.read_bytes().hex()}" for each in folder.iterdir())
+    yield from (f"value_file_row_{key.hex()}, {(row or b'').hex()}" for key, row in [*pointers, *notes])
+
+
 def present_forms(folder: Path) -> dict[str, str]:
     for module in walk_packages(makoredis.__path__, "makoredis."):
         with suppress(ModuleNotFoundError):  # an optional dependency; such a module declares no record
@@ -207,6 +217,7 @@ def present_forms(folder: Path) -> dict[str, str]:
     forms = shapes([*wire_records(), *OTHER_FORMS])
     commands = [f"command.{name}" for name in sorted(load())]
     rows = [*stored_rows(folder), *cold_rows(folder), *block_rows(), *paged_blocks()]
+    rows += value_file_rows(folder.with_name("values"))
     return by_name([numbers, *forms, *encoded_values(), *rows, *commands])
 
 

@@ -64,7 +64,7 @@ class MemoryEngine:
     def has_views(self) -> bool:
         return False
 
-    flush = compact = check_files = close = _nothing
+    flush = compact = check_files = allow_value_files = close = _nothing
     approximate_size = memory_bytes = buffered_bytes = unmerged_tables = _zero
 
 

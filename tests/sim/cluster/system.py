@@ -33,6 +33,7 @@ from makoredis.server.memory.meter import mapped_bytes, resident_bytes
 from makoredis.server.net.peer_guard import exposure
 from makoredis.storage.disk import DiskThread
 from makoredis.storage.engine import LevelDbEngine
+from makoredis.storage.separating_engine import SeparatingEngine
 from makoredis.storage.space import DiskSpace
 from makoredis.version import build_kind
 from tests.sim.cluster.disk import MemoryEngine, SimulatedDisk
@@ -198,6 +199,7 @@ _SUBSTITUTES = [
     (socket, _Module(socket, socket=lambda *kind: PeerSocket(System.current))),
     (os, _Module(os, fsync=lambda fd: None, fdatasync=lambda fd: None)),
     (LevelDbEngine, lambda path, **options: MemoryEngine(System.current.rows, path)),
+    (SeparatingEngine, lambda path, **options: MemoryEngine(System.current.rows, path)),
     (DiskThread, lambda store, durability: SimulatedDisk(System.current, store, durability)),
     (Keepalives, lambda timeout_seconds, now, log: SimulatedKeepalives(System.current, timeout_seconds)),
     (exposure, lambda listen, secret, table: ""),  # all simulated nodes are one user's, on one machine
