@@ -53,6 +53,9 @@ HOT = {
     "geo_arguments",
     "makoredis/commands/json": "arguments arrays changes documents path reads selectors",
     "makoredis/commands/lua": "crossing interpreter run engine scripts",
+    "makoredis/commands/search": "engine meaning ranking results returning searching validity",
+    "makoredis/search": "query/tokens query/grammar query/dialect_1 query/dialect_2 aggregation/reducers "
+    "aggregation/values",
     "makoredis/storage": "layout log disk engine separating_engine value_files synced store wal",
     "makoredis/txn": "authority gate encoding timing coordinator/* shard/* shard/commit/* -shard/recovery "
     "-shard/slot_migration dedup/sessions follower replica/dedup_table replica/definition_times "

@@ -129,7 +129,10 @@ class Definition(Wire):
 
     def attribute(self, name: bytes) -> Attribute | None:
         """The one that queries call so."""
-        return next((each for each in self.attributes if each.name == name), None)
+        for each in self.attributes:
+            if each.name == name:
+                return each
+        return None
 
 
 decode_definition: Callable[[bytes], Definition] = lru_cache(256)(wire_decoder(Definition))

@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from makoredis.base.record import record
 from makoredis.search.arrays import Floats, Mask, Places
 from makoredis.search.matching import Matching
-from makoredis.search.matching.expansion import Words, entries_of, text_columns
+from makoredis.search.matching.expansion import Words, text_columns
 from makoredis.search.query import nodes
 
 
@@ -144,7 +144,7 @@ class _Look:
 
     def words(self, node: Words, among: Mask) -> Evidence:
         """A word, and all that it stands for: each of them counts, but of an affix only the first."""
-        entries = entries_of(self.index, node)
+        entries = self.matching.entries(node)
         if not isinstance(node, nodes.Term):
             return Group("any", [self.first(entries, node.fields, among, 1.0)], node.modifiers.weight)
         leaves: list[Evidence] = []

@@ -50,12 +50,15 @@ class SortTexts:
     """The texts by which queries have sorted documents, by place. Those of documents that none has found are unread.
 
     Attributes:
+        equals: by place, a place that has the same text, which is the same for all of one tag; -1: it is unread.
+        tags: by tag, that place.
         size: their memory in bytes.
     """
 
     def __init__(self) -> None:
         self.texts: list[str | None] = []
-        self.is_read = bytearray()
+        self.equals = array("i")
+        self.tags: dict[str | None, int] = {}
         self.size = 0
 
 

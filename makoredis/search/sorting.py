@@ -1,5 +1,6 @@
 """In which order documents come (needs numpy)."""
 
+from array import array
 from collections.abc import Callable, Sequence
 from functools import partial
 from heapq import nlargest, nsmallest
@@ -14,6 +15,8 @@ from makoredis.search.index import SearchIndex, SortTexts
 
 _FEW: Final = 200
 """So many numbers are sorted as quickly as divided."""
+_TAG_BYTES: Final = 70
+"""An entry of `SortTexts.tags`."""
 _CASELESS: Final = (Kind.TEXT, Kind.TAG)
 
 
@@ -21,23 +24,25 @@ def smallest(keys: Floats, count: int) -> Places:
     """Where the smallest of some numbers are (none is NaN), in their order; of equal ones the first."""
     if count >= len(keys) or len(keys) <= _FEW:
         return keys.argsort(kind="stable")[:count]
-    limit = np.partition(keys, count - 1)[count - 1]
-    below = np.flatnonzero(keys < limit)
-    chosen = np.concatenate((below, np.flatnonzero(keys == limit)[: count - len(below)]))
-    ordered: Places = chosen[np.argsort(keys[chosen], kind="stable")]
+    divided = keys.copy()
+    divided.partition(count - 1)
+    limit = divided[count - 1]
+    chosen = (keys <= limit).nonzero()[0]
+    if len(chosen) > count + _FEW:  # many are equal to the last one
+        below = (keys < limit).nonzero()[0]
+        chosen = np.concatenate((below, (keys == limit).nonzero()[0][: count - len(below)]))
+    ordered: Places = chosen[keys[chosen].argsort(kind="stable")[:count]]
     return ordered
 
 
 def by_number(places: Places, numbers: Floats, count: int, *, is_descending: bool) -> Places:
     """The first documents in the order of a number by place; those that have none (NaN) are the last ones."""
-    if is_descending:
-        places, numbers = places[::-1], -numbers
-    keys = numbers[places]
+    places = places[::-1] if is_descending else places
+    keys = -numbers[places] if is_descending else numbers[places]
     has_none = np.isnan(keys)
-    if not has_none.any():
+    if not np.count_nonzero(has_none):
         return places[smallest(keys, count)]
-    with_number = places[~has_none]
-    first = with_number[smallest(numbers[with_number], count)]
+    first = places[~has_none][smallest(keys[~has_none], count)]
     return np.concatenate((first, places[has_none][: count - len(first)]))
 
 
@@ -79,13 +84,33 @@ def texts_of(index: SearchIndex, number: int, places: Places) -> Texts:
     kept = index.sort_texts.setdefault(number, SortTexts())
     added = index.size - len(kept.texts)
     kept.texts += [None] * added
-    kept.is_read += bytes(added)
-    kept.size += 9 * added
-    for place in places[~np.frombuffer(kept.is_read, np.bool_)[places]].tolist():
-        kept.texts[place] = text = _text_at(index, number, place)
-        kept.is_read[place] = True
-        kept.size += getsizeof(text) if text else 0
+    kept.equals += array("i", [-1]) * added
+    kept.size += 12 * added
+    is_tag = attribute.kind == Kind.TAG
+    for place in places[np.frombuffer(kept.equals, np.intc)[places] < 0].tolist():
+        text = _text_at(index, number, place)
+        kept.equals[place] = equal = kept.tags.setdefault(text, place) if is_tag else place
+        kept.texts[place] = text if equal == place else kept.texts[equal]
+        if equal == place:
+            kept.size += (getsizeof(text) if text else 0) + _TAG_BYTES * is_tag
     return kept.texts
+
+
+def shared_texts(index: SearchIndex, number: int, places: Places) -> tuple[list[str | None], Places | None]:
+    """Returns the same as a list, and for each document its position there; None: the list has one for each.
+
+    Many documents have the same tag, which is listed once.
+    """
+    known, kept = texts_of(index, number, places), index.sort_texts.get(number)
+    if kept is None or not 0 < 2 * len(kept.tags) <= len(places):
+        return list(map(known.__getitem__, places.tolist())), None
+    equals = np.frombuffer(kept.equals, np.intc)[places]
+    is_used = np.zeros(index.size, np.bool_)
+    is_used[equals] = True
+    used = is_used.nonzero()[0]
+    positions = np.empty(index.size, np.intp)
+    positions[used] = np.arange(len(used))
+    return list(map(known.__getitem__, used.tolist())), positions[equals]
 
 
 def _text_at(index: SearchIndex, number: int, place: int) -> str | None:

@@ -148,7 +148,7 @@ class SearchEngine:
     def __init__(self, space: Keyspace) -> None:
         self.space = space
         self.kept: dict[bytes, Any] = {}
-        self.room: float = ROOM
+        self.room = float(ROOM)
         self._indexes: dict[bytes, _Kept] = {}
         self._by_prefix: dict[int, dict[bytes, list[_Kept]]] = {}
         """The indexes by the length of a prefix, and by that prefix."""
@@ -218,7 +218,7 @@ class SearchEngine:
         kept = next(iter(self._busy), None)
         if kept is not None:
             self._sizes.pop(kept, None)
-            self.room = min(ROOM, self.room + count / 2)
+            self.room = min(float(ROOM), self.room + count / 2)
             if kept.unlisted is not None:
                 kept.list_keys(_LISTED_PER_STEP)
             else:
@@ -230,7 +230,7 @@ class SearchEngine:
             if not kept.is_current:
                 self._busy[kept] = None
         if not self._busy:
-            self.room = ROOM
+            self.room = float(ROOM)
         return bool(self._busy)
 
     def is_urgent(self) -> bool:
@@ -260,7 +260,7 @@ class SearchEngine:
         for name in self._indexes.keys() - names:
             self._drop(name)
         if not names:
-            self.space.changes, self._identity, self.room = None, None, ROOM
+            self.space.changes, self._identity, self.room = None, None, float(ROOM)
 
     def watch(self) -> None:
         """Has changes noted from now on. An index that is made later has those documents in the order they came in."""

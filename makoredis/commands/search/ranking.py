@@ -6,7 +6,6 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, printable
-from makoredis.base.record import record
 from makoredis.commands.search.request import Request
 from makoredis.data.access import Access
 from makoredis.data.values import Hash
@@ -27,13 +26,13 @@ _LAZY_DIALECT = 4
 """From this one on documents are in an order of fitness only if the query has words."""
 
 
-@record
 class Ranking:
     """The first documents in their order."""
 
-    places: "Places"
-    scores: "Floats"
-    sort_key_of: Callable[[int], SortKey]
+    def __init__(self, places: "Places", scores: "Floats", sort_key_of: Callable[[int], SortKey]) -> None:
+        self.places = places
+        self.scores = scores
+        self.sort_key_of = sort_key_of
 
 
 def payload_reader(access: Access, definition: Definition) -> Callable[[bytes], bytes]:

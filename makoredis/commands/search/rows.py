@@ -1,7 +1,6 @@
 """Reads of documents what an aggregation needs of them: a column for each property."""
 
 from collections.abc import Iterable, Iterator
-from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
 from makoredis.base.errors import ReplyTooLong
@@ -52,11 +51,12 @@ class Reader:
         from makoredis.search.aggregation.documents import column_bytes
 
         whole = Source(Origin.DOCUMENT, b"$") if self._index.definition.is_json else Source(Origin.EVERYTHING)
-        document_bytes = cache(lambda: column_bytes(self._column(whole, places)))
         columns: list[Column | None] = []
-        excess = -self._bytes_max
+        excess, document_bytes = -self._bytes_max, -1
         for source in sources:
-            if excess > 0 and excess > document_bytes():
+            if excess > 0 and document_bytes < 0:
+                document_bytes = column_bytes(self._column(whole, places))
+            if excess > max(0, document_bytes):
                 raise ReplyTooLong
             columns.append(None if source is None else self._column(source, places))
             excess += column_bytes(columns[-1])
@@ -76,7 +76,7 @@ class Reader:
             column: Any = index.columns[index.numbers[attribute.name]]
             return Numbers(column.by_place(index.size)[places])
         if attribute and (source.origin is Origin.SORTED or (not attribute.is_sortable and len(places) > _FEW)):
-            return texts(self._kept_texts(attribute, places))
+            return self._kept_texts(attribute, places)
         contents = [None if value is None else value.get(source.path) for value in self._values(places)]
         if source.path == _KEY:
             contents = [content or index.keys[place] for content, place in zip(contents, places.tolist())]
@@ -102,11 +102,12 @@ class Reader:
         found = terms(evidence(self._matching, self._node, places), len(places))
         return Values([[term.encode(errors="surrogateescape") for term in each] for each in found])
 
-    def _kept_texts(self, attribute: Attribute, places: "Places") -> list[str | None]:
-        from makoredis.search.sorting import texts_of
+    def _kept_texts(self, attribute: Attribute, places: "Places") -> "Column":
+        from makoredis.search.aggregation.documents import texts
+        from makoredis.search.sorting import shared_texts
 
-        known = texts_of(self._index, self._index.numbers[attribute.name], places)
-        return list(map(known.__getitem__, places.tolist()))
+        shared, positions = shared_texts(self._index, self._index.numbers[attribute.name], places)
+        return texts(shared) if positions is None else texts(shared).take(positions)
 
     def _values(self, places: "Places") -> Iterator[Any]:
         """None for those that have expired by now."""

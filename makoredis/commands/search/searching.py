@@ -5,15 +5,14 @@ Each shard finds its best ones (`find`), as many as the reply may have; one node
 
 import math
 from collections.abc import Iterable, Sequence
-from itertools import chain
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import DecodeError
 
 from makoredis.base.errors import ClientError, printable
-from makoredis.base.record import Wire, field
 from makoredis.commands.search.engine import index_of, searched
 from makoredis.commands.search.highlighting import check_highlights, highlighter
+from makoredis.commands.search.hits import Hit, Hits
 from makoredis.commands.search.meaning import meaning_of
 from makoredis.commands.search.questions import Asker, question
 from makoredis.commands.search.ranking import Ranking, SortKey, payload_reader, rank, yardstick_of
@@ -32,41 +31,12 @@ if TYPE_CHECKING:
     from makoredis.search.matching import Matching
 
 
-_ID, _SCORE, _PAYLOAD, _SORT_KEY = Simple("id"), Simple("score"), Simple("payload"), Simple("sortkey")
-_FIELDS, _VALUES = Simple("extra_attributes"), Simple("values")
-
-
-class Hit(Wire):
-    """A document that was found."""
-
-    key: bytes
-    score: float
-    sort_key: SortKey = None
-    fields: list[tuple[bytes, bytes | None]] = field(default_factory=list)
-    payload: bytes = b""
-    explanation: Any = None
-    """How the score came about: a sentence, or one with those it is made of behind it."""
-    distance: float = 0.0
-    """From the vector whose nearest are sought."""
-
-
-class Hits(Wire):
-    """What a shard has found.
-
-    Attributes:
-        hits: the best ones, in their order.
-        distances: the names of fields that say how far vectors are away.
-        nearest: so many documents are sought that are nearest to a vector; 0: it is no such query.
-        skipped: so many that come before `hits` are left out, as the reply begins behind them.
-        is_cut: whether a part of a word stands for more words than were looked for.
-    """
-
-    total: int
-    hits: list[Hit] = field(default_factory=list)
-    distances: list[bytes] = field(default_factory=list)
-    nearest: int = 0
-    skipped: int = 0
-    is_cut: bool = False
+_ID: Final = Simple("id")
+_SCORE: Final = Simple("score")
+_PAYLOAD: Final = Simple("payload")
+_SORT_KEY: Final = Simple("sortkey")
+_FIELDS: Final = Simple("extra_attributes")
+_VALUES: Final = Simple("values")
 
 
 # -- finding
@@ -126,11 +96,15 @@ class _Reader:
         fields_of = fields_reader(index.definition, request, self._check_reply)
         highlight = highlighter(index, self._node, request) if request.is_highlighted and request.has_content else None
         hits: list[Hit] = []
-        page, size = range(request.offset, request.offset + request.count), 0
+        keys: list[bytes] = index.keys
+        size = 0
         for place, score in zip(ranking.places[skipped:].tolist(), ranking.scores[skipped:].tolist()):
-            key, sort_key = index.keys[place], ranking.sort_key_of(place)
-            fields = self._fields(place, sort_key, fields_of) if request.has_content else {}
-            size = (size if skipped + len(hits) in page[1:] else 0) + sum(map(len, filter(None, fields.values())))
+            key, sort_key = keys[place], ranking.sort_key_of(place)
+            fields = self._fields(key, place, sort_key, fields_of) if request.has_content else {}
+            if not request.offset < skipped + len(hits) < request.offset + request.count:
+                size = 0
+            for content in fields.values():
+                size += 0 if content is None else len(content)
             self._check_reply(size)
             if highlight is not None:
                 highlight(fields, index.languages[place])
@@ -140,9 +114,9 @@ class _Reader:
             hits.append(Hit(key, score, sort_key, list(fields.items()), payload, explanation, distance))
         return hits
 
-    def _fields(self, place: int, sort_key: SortKey, fields_of: FieldsOf) -> Fields:
+    def _fields(self, key: bytes, place: int, sort_key: SortKey, fields_of: FieldsOf) -> Fields:
         """Those of the value, and what is known beside it."""
-        request, key = self._request, self._index.keys[place]
+        request = self._request
         fields: Fields = {}
         if sort_key is not None and request.sort_by is not None and request.returned is None:
             fields[request.sort_by] = number_text(sort_key) if isinstance(sort_key, float) else sort_key
@@ -180,7 +154,7 @@ def show(definition: Definition, words: Sequence[bytes], found: list[Hits], aske
     hits = hits[begin : begin + request.count]
     names = _names(request, found[0].distances, hits)
     if asker.protocol == 2:
-        return [total, *chain.from_iterable(_row(request, hit, names) for hit in hits)]
+        return [total, *[value for hit in hits for _, value in _pairs(request, hit, names)]]
     results = [Map([*_pairs(request, hit, names), (_VALUES, [])]) for hit in hits]
     return Map([
         (Simple("attributes"), []),
@@ -233,12 +207,26 @@ def _pairs(request: Request, hit: Hit, names: dict[bytes, int]) -> list[tuple[Si
         pairs.append((_SORT_KEY, _sort_key_reply(hit.sort_key)))
     if request.has_content:
         fields: list[tuple[bytes, Any]] = hit.fields
-        if len(fields) > 1:
-            fields = sorted(fields, key=lambda pair: names[pair[0]])
+        if not _is_ordered(fields, names):
+            fields = _ordered(fields, names)
         if request.is_expanded:
             fields = [(name, _expanded_field(content)) for name, content in fields]
         pairs.append((_FIELDS, Map(fields)))
     return pairs
+
+
+def _is_ordered(fields: list[tuple[bytes, Any]], names: dict[bytes, int]) -> bool:
+    last = -1
+    for name, _ in fields:
+        place = names[name]
+        if place < last:
+            return False
+        last = place
+    return True
+
+
+def _ordered(fields: list[tuple[bytes, Any]], names: dict[bytes, int]) -> list[tuple[bytes, Any]]:
+    return sorted(fields, key=lambda pair: names[pair[0]])
 
 
 def _expanded_field(content: bytes | None) -> Any:
@@ -250,10 +238,6 @@ def _expanded_field(content: bytes | None) -> Any:
 
 def _sentences(explanation: Any) -> Reply:
     return Simple(explanation) if isinstance(explanation, bytes) else [_sentences(each) for each in explanation]
-
-
-def _row(request: Request, hit: Hit, names: dict[bytes, int]) -> list[Reply]:
-    return [value for _, value in _pairs(request, hit, names)]
 
 
 def _sort_key_reply(key: SortKey) -> bytes | None:

@@ -15,7 +15,7 @@ from makoredis.search.aggregation.packed import PackedColumn
 from makoredis.search.aggregation.steps import Documents, Members, Progress, Row
 from makoredis.search.aggregation.values import MISSING, Value, is_short, long_bytes
 from makoredis.search.aggregation.vectors import numbers_of
-from makoredis.search.arrays import Floats, Places
+from makoredis.search.arrays import Floats, Places, firsts
 
 _FEW: Final = 1 << 15
 """Numbers of 16 bits are sorted several times as quickly."""
@@ -35,7 +35,9 @@ class Numbers:
 
     def values(self) -> list[Value]:
         numbers: list[Value] = self.array.tolist()
-        return [MISSING if number != number else number for number in numbers]
+        for place in np.isnan(self.array).nonzero()[0].tolist():
+            numbers[place] = MISSING
+        return numbers
 
     def take(self, places: Places) -> "Numbers":
         """The column of some of the documents."""
@@ -151,7 +153,8 @@ class _Alike:
             yield {place: values[codes[document]] for place, (codes, values) in self.codes.items()}
 
     def sizes(self) -> Places:
-        return np.diff(self.starts, append=len(self.order))
+        sizes: Places = np.concatenate((self.starts[1:], [len(self.order)])) - self.starts
+        return sizes
 
 
 class Columns(Documents):
@@ -206,8 +209,7 @@ class Columns(Documents):
         if choices > _MANY:
             return None
         order = np.argsort(codes.astype(np.int16) if choices < _FEW else codes, kind="stable")
-        codes = codes[order]
-        return _Alike(order, np.flatnonzero(np.diff(codes, prepend=-1)), known)
+        return _Alike(order, firsts(codes[order]), known)
 
     # -- what steps ask for
 

@@ -44,8 +44,13 @@ def _items(values: Sequence[Value]) -> Iterator[Value]:
 
 
 def _numbers(values: Sequence[Value]) -> list[float]:
-    numbers = (value if type(value) is float else number_of(value) for value in values)
-    return [number for number in numbers if number is not None]
+    numbers: list[float] = []
+    for value in values:
+        if type(value) is float:
+            numbers.append(value)
+        elif (number := number_of(value)) is not None:
+            numbers.append(number)
+    return numbers
 
 
 # -- the reducers

@@ -15,7 +15,7 @@ from makoredis.base.errors import ClientError, printable
 Value: TypeAlias = Any
 MISSING: Final = False
 """In the place of a value: the row has no such property. Rows go from shard to shard, which is why it is so plain."""
-UNDEFINED: Final = -nan
+UNDEFINED: Final = copysign(nan, -1)
 """What 0 / 0 is, for one; it is shown with this sign."""
 
 _SHORT_BYTES: Final = 64

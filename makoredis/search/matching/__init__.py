@@ -15,7 +15,7 @@ import numpy as np
 from makoredis.search.arrays import Floats, Mask, Places
 from makoredis.search.index import SearchIndex
 from makoredis.search.matching.attributes import AMONG, FEW, MEANINGS
-from makoredis.search.matching.expansion import text_columns
+from makoredis.search.matching.expansion import Words, entries_of, text_columns
 from makoredis.search.matching.texts import FEW as FEW_TEXTS
 from makoredis.search.matching.texts import MEANINGS as TEXT_MEANINGS
 from makoredis.search.query import nodes
@@ -36,12 +36,14 @@ class Matching:
         self.distances: dict[bytes, Floats] = {}
         self.is_cut = False
         self._counts: dict[tuple[tuple[int, int], ...], Counts] = {}
+        self._entries: dict[int, tuple[Words, list[str]]] = {}
+        """By the id of a node, which is kept so that no other gets that id."""
 
     def find(self, node: Node) -> Places:
         """The documents that a query means, in order. Raises: ClientError."""
         found, index = self.few(node), self.index
         if found is None:
-            return np.flatnonzero(self.mask(node) & index.everything())
+            return (self.mask(node) & index.everything()).nonzero()[0]
         return found.copy() if len(index) == index.size else found[index.everything()[found]]
 
     def mask(self, node: Node) -> Mask:
@@ -63,6 +65,13 @@ class Matching:
     def few_max(self) -> int:
         """With more documents a mask is quicker."""
         return self.index.size >> 4
+
+    def entries(self, node: Words) -> list[str]:
+        """Returns what a word stands for. Finding, combining and ranking all ask for that. Not to be changed."""
+        known = self._entries.get(id(node))
+        if known is None:
+            known = self._entries[id(node)] = node, entries_of(self.index, node)
+        return known[1]
 
     def counts(self, entries: Iterable[str], fields: tuple[bytes, ...] | None) -> Counts:
         """How often documents have any of some entries in certain attributes. Who ranks them asks for the same."""

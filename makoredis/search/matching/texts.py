@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from makoredis.search.arrays import Mask, Places
 from makoredis.search.matching.closeness import close
-from makoredis.search.matching.expansion import Words, entries_of, forms_of, means_more
+from makoredis.search.matching.expansion import Words, forms_of, means_more
 from makoredis.search.query import nodes
 
 if TYPE_CHECKING:
@@ -16,16 +16,16 @@ if TYPE_CHECKING:
 def _words(matching: "Matching", node: Words) -> Mask:
     found, index = matching.nothing(), matching.index
     matching.is_cut = matching.is_cut or means_more(index, node)
-    found[index.texts.occurrences(forms_of(index, entries_of(index, node), node.fields))[0]] = True
+    found[index.texts.occurrences(forms_of(index, matching.entries(node), node.fields))[0]] = True
     return found
 
 
 def _word(matching: "Matching", node: nodes.Term) -> Mask:
-    return matching.counts(entries_of(matching.index, node), node.fields).mask(matching.index.size)
+    return matching.counts(matching.entries(node), node.fields).mask(matching.index.size)
 
 
 def _few_of_word(matching: "Matching", node: nodes.Term) -> Places | None:
-    return matching.counts(entries_of(matching.index, node), node.fields).places
+    return matching.counts(matching.entries(node), node.fields).places
 
 
 def _phrase(matching: "Matching", node: nodes.Phrase) -> Mask:

@@ -1,6 +1,7 @@
 """The query language of dialect 1. Attributes that there are not find nothing, as do those of another kind."""
 
-from typing import Final
+from collections.abc import Mapping
+from typing import ClassVar, Final
 
 from makoredis.search.definition import Definition
 from makoredis.search.query.grammar import Draft, Grammar, Operands, unescaped
@@ -19,10 +20,10 @@ _STRENGTHS: Final = {
 
 
 class Grammar1(Grammar):
-    language = DIALECT_1
-    strengths = _STRENGTHS
-    side_by_side = 16
-    joins_right = False
+    language: ClassVar[str] = DIALECT_1
+    strengths: ClassVar[Mapping[str, int]] = _STRENGTHS
+    side_by_side: ClassVar[int] = 16
+    joins_right: ClassVar[bool] = False
 
     def __init__(self, text: bytes, definition: Definition, options: QueryOptions) -> None:
         super().__init__(text, definition, options, _OPERANDS)
@@ -109,7 +110,7 @@ class Grammar1(Grammar):
             affix = self.affix(token)
             return affix, (affix.text,)
         if token.kind != "stop" and self.token.kind in _WORDS:
-            while self.token.kind in (*_WORDS, "stop"):
+            while self.token.kind in _WORDS or self.token.kind == "stop":
                 if self.token.kind != "stop":
                     words.append(self.token.text or "")
                 self.take()

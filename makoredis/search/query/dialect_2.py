@@ -1,12 +1,11 @@
 """The query language of dialects 2, 3 and 4. Values may be parameters, and attributes have to be of the right kind."""
 
 import re
-from dataclasses import replace
+from collections.abc import Mapping
 from math import inf
-from typing import Final
+from typing import ClassVar, Final
 
 from makoredis.base.errors import ClientError
-from makoredis.base.record import record
 from makoredis.search.definition import Attribute, Definition, Kind
 from makoredis.search.query.grammar import Draft, Grammar, Operands, finished, unescaped
 from makoredis.search.query.nodes import (
@@ -49,7 +48,6 @@ _STRENGTHS: Final = {
 }  # fmt: skip
 
 
-@record
 class Number:
     """One of a query: as it is, or by a parameter's name.
 
@@ -57,9 +55,10 @@ class Number:
         is_excluded: whether it has a parenthesis.
     """
 
-    value: float | str
-    is_negative: bool = False
-    is_excluded: bool = False
+    def __init__(self, value: float | str, is_negative: bool, is_excluded: bool) -> None:
+        self.value = value
+        self.is_negative = is_negative
+        self.is_excluded = is_excluded
 
 
 def _number_in(text: str, limits: tuple[float, ...]) -> float | None:
@@ -69,10 +68,10 @@ def _number_in(text: str, limits: tuple[float, ...]) -> float | None:
 
 
 class Grammar2(Grammar):
-    language = DIALECT_2
-    strengths = _STRENGTHS
-    side_by_side = 12
-    joins_right = True
+    language: ClassVar[str] = DIALECT_2
+    strengths: ClassVar[Mapping[str, int]] = _STRENGTHS
+    side_by_side: ClassVar[int] = 12
+    joins_right: ClassVar[bool] = True
 
     def __init__(self, text: bytes, definition: Definition, options: QueryOptions) -> None:
         super().__init__(text, definition, options, _OPERANDS)
@@ -292,7 +291,7 @@ class Grammar2(Grammar):
 
     # -- numbers
 
-    def signed_number(self) -> Number:
+    def signed_number(self, *, is_excluded: bool = False) -> Number:
         """Raises: ClientError."""
         is_negative = False
         while self.token.kind == "-":
@@ -300,9 +299,9 @@ class Grammar2(Grammar):
             is_negative = not is_negative
         token = self.expect("number", "size", "parameter")
         if token.kind == "parameter":
-            return Number(token.text or "", is_negative)
+            return Number(token.text or "", is_negative, is_excluded)
         value = float(token.text or "")
-        return Number(-value if is_negative else value)
+        return Number(-value if is_negative else value, False, is_excluded)
 
     def _compared(self, token: Token, attribute: Attribute) -> Draft:
         """`@name>=5` and the like."""
@@ -327,7 +326,7 @@ class Grammar2(Grammar):
             is_excluded = self.token.kind == "("
             if is_excluded:
                 self.take()
-            numbers.append(replace(self.signed_number(), is_excluded=is_excluded))
+            numbers.append(self.signed_number(is_excluded=is_excluded))
         if self.token.kind != "]" and not any(number.is_excluded for number in numbers):
             numbers.append(self.signed_number())
             unit = self.expect(*_VALUES)

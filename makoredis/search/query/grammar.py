@@ -8,7 +8,8 @@ is found depend on it.
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
+from functools import lru_cache
 from typing import Any, ClassVar, Final, TypeAlias
 
 from makoredis.base.errors import ClientError, printable
@@ -46,16 +47,20 @@ _VECTOR_OPTIONS: Final = (
 _UNITS: Final = ("m", "km", "mi", "ft")
 _TEXTS: Final = (Kind.TEXT, Kind.TAG)
 _NAMES: Final = ("weight", "slop", "inorder", "phonetic")
+_modifiers: Callable[..., Modifiers] = lru_cache(16)(Modifiers)
+"""A frozen dataclass takes long to build, and nearly all requests need the same two."""
 
 
-@dataclass(slots=True)
 class Group:
     """An intersection or a union that may still grow."""
 
-    is_union: bool
-    nodes: list[Node]
-    modifiers: Modifiers
-    fields: tuple[bytes, ...] | None
+    def __init__(
+        self, is_union: bool, nodes: list[Node], modifiers: Modifiers, fields: tuple[bytes, ...] | None
+    ) -> None:
+        self.is_union = is_union
+        self.nodes = nodes
+        self.modifiers = modifiers
+        self.fields = fields
 
 
 Draft: TypeAlias = Node | Group
@@ -112,8 +117,8 @@ class Grammar:
         self.token = self.tokens[0]
         self.fields = options.fields
         self.operands = operands
-        self.word_modifiers = Modifiers(language=options.language, expander=options.expander)
-        self.group_modifiers = Modifiers(slop=options.slop, is_in_order=options.is_in_order)
+        self.word_modifiers = _modifiers(language=options.language, expander=options.expander)
+        self.group_modifiers = _modifiers(slop=options.slop, is_in_order=options.is_in_order)
         self.refusal: ClientError | None = None
         self.questions = 0
         self._depth = 0

@@ -7,10 +7,7 @@ import re
 from functools import cache
 from typing import Final
 
-from makoredis.base.record import record
 
-
-@record
 class Token:
     """A part of a query.
 
@@ -20,9 +17,10 @@ class Token:
         position: by character, where it begins.
     """
 
-    kind: str
-    text: str | None
-    position: int
+    def __init__(self, kind: str, text: str | None, position: int) -> None:
+        self.kind = kind
+        self.text = text
+        self.position = position
 
 
 _PLAIN: Final = r"[0-9A-Za-z_\x80-\U0010ffff]"

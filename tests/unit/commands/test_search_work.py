@@ -1,5 +1,6 @@
 """A query's work follows what it finds, and the rules for words are the same wherever they apply."""
 
+from collections import Counter
 from random import Random
 
 import pytest
@@ -167,3 +168,15 @@ def test_a_chinese_index_that_exists_is_restored_changed_and_searched():
     target.run("FT.ALTER", "idx", "SCHEMA", "ADD", "u", "TAG")
     target.run("HSET", "doc:1", "t", "同步 数据")
     assert target.found("数据") == target.found("数据", "LANGUAGE", "chinese") == ["doc:1"]
+
+
+def test_groups_by_a_tag_follow_the_documents_as_they_change():
+    server, topics, rng = Server("SCHEMA", "t", "TAG", "SORTABLE", "n", "NUMERIC"), {}, Random(1)
+    for round in range(4):
+        for number in rng.sample(range(300), 150):
+            topics[number] = rng.choice([None, "a", "B", "b", f"round{round}"])
+            server.run("DEL", f"doc:{number}")
+            server.run("HSET", f"doc:{number}", "n", number, *(["t", topics[number]] if topics[number] else []))
+        _, *rows = server.run("FT.AGGREGATE", "idx", "@n:[40 +inf]", "GROUPBY", 1, "@t", "REDUCE", "COUNT", 0)
+        expected = Counter(topic and topic.lower().encode() for number, topic in topics.items() if number >= 40)
+        assert {row.pairs[0][1]: int(row.pairs[1][1]) for row in rows} == expected

@@ -14,6 +14,13 @@ def test_the_smallest_are_found_in_order(count: int) -> None:
     assert smallest(keys, count).tolist() == sorted(range(60), key=lambda at: keys[at])[:count]
 
 
+@pytest.mark.parametrize("choices", [1, 3, 50, 5000])
+@pytest.mark.parametrize("count", [1, 10, 700])
+def test_the_smallest_of_many_are_found_with_few_or_many_ties(count: int, choices: int) -> None:
+    keys = np.array(Random(1).choices(range(choices), k=1500), np.float64)
+    assert smallest(keys, count).tolist() == sorted(range(1500), key=lambda at: keys[at])[:count]
+
+
 @pytest.mark.parametrize("is_descending", [False, True])
 @pytest.mark.parametrize("count", [1, 7, 30, 100])
 def test_those_without_a_value_are_last(count: int, is_descending: bool) -> None:
