@@ -30,7 +30,7 @@ from setuptools.command.build_ext import build_ext
 
 ROOT = Path(__file__).resolve().parent
 HOT = {
-    "resp": "replies numbers encode parser",
+    "resp": "replies numbers encode decode parser",
     "makoredis/base": "clock latencies marks sockets",
     "makoredis/data": "access blocks keyspace key_deadlines config deadlines listpack hyperloglog_sparse slots "
     "slot_table murmur json_text encoding tables sampling sizes tally moves stored_ids markers census "

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
 from typing import Any, Final
 
 from resp.numbers import parse_double, parse_integer
@@ -37,19 +36,23 @@ BULK_BYTES_MAX: Final = 512 * 1024 * 1024
 LINE_BYTES_MAX: Final = 64 * 1024
 BIG_NUMBER_DIGITS_MAX: Final = 4300
 """What Python converts at once."""
+_COPIED_BYTES_MAX: Final = 4096
+"""Copying a string of this length twice takes less time than making a view."""
+_CR: Final = 13
+_LF: Final = 10
 
 
 class ReplyError(Exception):
     """Bytes that are no reply."""
 
 
-@dataclass(slots=True)
 class _Aggregate:
     """A reply that is made of others, some of which are still to come."""
 
-    kind: int
-    missing: int
-    items: list[Any] = field(default_factory=list)
+    def __init__(self, kind: int, missing: int) -> None:
+        self.kind = kind
+        self.missing = missing
+        self.items: list[Any] = []
 
 
 _INCOMPLETE: Final = object()
@@ -137,12 +140,13 @@ class ReplyParser:
         end = start + length
         if len(self._buffer) < end + 2:
             return _INCOMPLETE
-        if self._buffer[end : end + 2] != b"\r\n":
+        if self._buffer[end] != _CR or self._buffer[end + 1] != _LF:
             raise ReplyError("a string is not followed by a line break")
-        with memoryview(self._buffer) as view:
-            value = bytes(view[start:end])
         self._pos = end + 2
-        return _BULK_KINDS[kind](value)
+        if length <= _COPIED_BYTES_MAX:
+            return _BULK_KINDS[kind](bytes(self._buffer[start:end]))
+        with memoryview(self._buffer) as view:
+            return _BULK_KINDS[kind](bytes(view[start:end]))
 
 
 def decode(data: bytes) -> Reply:

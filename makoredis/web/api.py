@@ -34,6 +34,8 @@ LIMIT_DEFAULT = 100
 LIMIT_MAX = 1000
 ROW_OVERHEAD_BYTES = 64
 """More than the framing of a key and its value in a reply."""
+STEP_BYTES = 4096
+"""A page's encoding looks at the clock whenever it has grown by this much."""
 REQUEST_SECONDS = 60.0
 """For the upload and all commands of a request."""
 CHANGE_SECONDS = 20.0
@@ -150,7 +152,8 @@ async def _get(call: Call) -> Response:
     if value is None:
         raise HttpError(404, "no such key")
     tag = xxh3_64_hexdigest(value)
-    call.request.check_conditions(tag)
+    if call.request.is_conditional:
+        call.request.check_conditions(tag)
     return Response(200, "application/octet-stream", value, [("Content-Disposition", "attachment"), *etag_header(tag)])
 
 
@@ -291,15 +294,21 @@ async def _fitting(session: Session, keys: list[bytes]) -> int:
 
 async def _encode_items(task: Task, rows: deque[list[Any]], limit: int) -> bytearray:
     """The beginning of a page. It takes its rows off the queue, and ends early if escapes make it too long."""
-    body = bytearray(b'{"items":[')
+    body, shared_bytes = bytearray(b'{"items":['), 0
     for count in range(min(limit, len(rows))):
-        item = msgspec.json.encode(_field("key", rows[0][0]) | _field("value", rows[0][1]))
+        key, value = rows[0]
+        try:
+            item = msgspec.json.encode({"key": key.decode(), "value": None if value is None else value.decode()})
+        except UnicodeDecodeError:
+            item = msgspec.json.encode(_field("key", key) | _field("value", value))
         if count and len(body) + len(item) > REPLY_BYTES_MAX:
             break
         body += b"," if count else b""
         body += item
         rows.popleft()
-        await task.share()
+        if len(body) > shared_bytes + STEP_BYTES:
+            shared_bytes = len(body)
+            await task.share()
     body += b"]"
     return body
 

@@ -1,7 +1,8 @@
 """The Redis session in which an HTTP request runs.
 
-It is an ordinary client of the node, connected through a socket pair. Each request is admitted by the address of the
-HTTP client and logs in with its own credentials. So protected mode, `maxclients` and the ACL apply to each.
+It is an ordinary client of the node, connected through a socket pair, which short commands bypass. Each request is
+admitted by the address of the HTTP client and logs in with its own credentials. So protected mode, `maxclients` and the
+ACL apply to each.
 """
 
 import base64
@@ -117,7 +118,9 @@ class Session:
         replies: list[Any] = []
         size, was_sound, self._is_sound = 0, self._is_sound, False
         try:
-            await self._channel.send_all(b"".join(map(encode_command, commands)))
+            data = b"".join(map(encode_command, commands))
+            if not self._server.reactor.offer(self._client, data):
+                await self._channel.send_all(data)
             while len(replies) < len(commands) and (data := await self._channel.receive(READ_BYTES)):
                 size += len(data)
                 if size > REPLY_BYTES_MAX:

@@ -132,7 +132,8 @@ class Reactor:
         self.long_requests = long_requests
         self.waits = waits
         self.epoll = select.epoll()
-        self._poll = self.epoll.poll
+        self.poll: Callable[[float, int], list[tuple[int, int]]] = self.epoll.poll
+        """Waits for input between two turns. A node that shares its process replaces it (`library.engine`)."""
         self.sessions: dict[int, Session] = {}
         """All sessions with an open socket, by file descriptor."""
         self.flush_queue: list[Connection] = []
@@ -236,7 +237,7 @@ class Reactor:
         if len(self._ready_jobs) > 0:
             linger_seconds = min(linger_seconds, self._pause_seconds())
         events_max = min(EVENTS_MAX, 1 + len(self.sessions) + len(self._watched))
-        events = self._poll(0 if has_work else linger_seconds, events_max)
+        events = self.poll(0 if has_work else linger_seconds, events_max)
         if events or has_work or self.node.is_gathering():
             self._turn(events)
         elif len(self._ready_jobs) == 0:
@@ -449,6 +450,17 @@ class Reactor:
         """Gives a new session the bytes that its client sent earlier, while the node was still loading its data."""
         session.connection.backlog.receive(data)
         self.clients.resume(session)
+
+    def offer(self, session: Session, data: bytes) -> bool:
+        """Takes a short input from a client inside this process as if it had been read, which saves a turn. All earlier
+        input must have been answered. Returns False if the input has to go through the socket, which paces it."""
+        if len(data) > READ_BYTES or session.connection.phase is not OPEN or self.node.is_congested():
+            return False
+        if not session.connection.is_watched:
+            self._watch_session(session)
+        self.stats.input_bytes += len(data)
+        self.take_over(session, data)
+        return True
 
     def _reach_eof(self, session: Session) -> None:
         connection = session.connection
