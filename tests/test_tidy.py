@@ -84,6 +84,7 @@ SET_LATER = {
     "on_event": "the handler of one socket",
     "hold": "set only while values may be on disk, so that other requests pay one test for None",
     "throttle": "set only while there are search indexes, for the same reason",
+    "poll": "the library's wait releases its lock; the start-up that builds the reactor knows no library",
 }
 """Attributes that may be given a callback from outside their object, each with its reason."""
 

@@ -11,6 +11,7 @@ limit on open files, CPU affinity, the pid file, and writing the log to standard
 import atexit
 import logging
 import os
+import select
 import shutil
 import socket
 import tempfile
@@ -19,6 +20,7 @@ from argparse import Namespace
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from threading import Lock, Thread
 from typing import TYPE_CHECKING, Any, Final
@@ -61,6 +63,9 @@ StrPath = str | os.PathLike[str]
 
 YIELDS_MAX: Final = 8
 """A `get` yields the GIL this often to a node that is finishing a turn. A busier node gets a request instead."""
+VISIT_SECONDS: Final = 0.002
+"""The node waits for input on its own epoll for up to this long. A wait through trio costs a quarter of a write, but
+only trio notices a new connection."""
 _LOG: Final = logging.getLogger("makoredis")
 _LEVELS: Final = {"info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 _OF_THE_PROCESS: Final = ("daemonize", "logfile", "pidfile", "server_cpulist")
@@ -152,6 +157,15 @@ class _LockWhileAwake(trio.abc.Instrument):
 
     def after_io_wait(self, timeout: float) -> None:
         self._lock.acquire()
+
+
+def _poll_unlocked(lock: Lock, epoll: select.epoll, seconds: float, count: int) -> list[tuple[int, int]]:
+    """Does the same for the reactor's own wait between two turns."""
+    lock.release()
+    try:
+        return epoll.poll(min(seconds, VISIT_SECONDS), count)
+    finally:
+        lock.acquire()
 
 
 class Engine(CommandTransport):
@@ -300,7 +314,8 @@ class Engine(CommandTransport):
         return True
 
     async def _serve(self, server: Server, recorder: Recorder) -> None:
-        server.reactor.visit_seconds = 0  # else it would wait for requests with the lock held
+        server.reactor.visit_seconds = VISIT_SECONDS
+        server.reactor.poll = partial(_poll_unlocked, self._awake, server.reactor.epoll)
         host, port, has_tls = server.listeners.bound_address()
         self.url = f"{'rediss' if has_tls else 'redis'}://{address_text(host, port)}" if port else None
         self._server = server
