@@ -68,7 +68,7 @@ HOT = {
     "state/monitors state/oversize stats/counters stats/lookups sessions/* -sessions/caching "
     "stats/slow_commands net/acceptor net/reactor notify/feed notify/source notify/stream scripts/scripting "
     "notify/pubsub notify/interests users/arguments users/selector users/user acl/unnamed memory/clients "
-    "info/census info/client_info info/cluster info/sections info/shards info/node_state "
+    "info/census info/client_info info/cluster info/sections info/section_text info/shards info/node_state "
     "acl/control settings/admission commands/transactions lookup/reach state/topology memory/victims",
     "makoredis/server/execute": "bounds definitions handlers leader loop performing snapshot_reads values waiters "
     "watching wire looks locality",

@@ -46,6 +46,11 @@ class ShardSummaries:
             shard, replica.term, replica.applied_index, len(members.voters), counts, *expired, hashes, awaits
         )
 
+    def applied_index(self, shard: ShardId) -> int:
+        """Returns that of the summary, without making one; 0 before it has been heard."""
+        replica, summary = self._own(shard), self._heard.get(shard)
+        return replica.applied_index if replica is not None else 0 if summary is None else summary.applied_index
+
     def awaits_voters(self) -> bool | None:
         """Returns whether some shard of a new cluster takes no write yet; None while nothing is known of any shard."""
         known: list[bool] = []

@@ -13,6 +13,7 @@ from typing import Any, Generic, TypeVar
 from makoredis.cluster.jobs import WAIT, Steps
 from makoredis.cluster.node import Node
 from makoredis.commands.lua.engine import ScriptEngine
+from makoredis.server.info.section_text import SectionText
 from makoredis.server.memory.clients import held_bytes, session_bytes
 from makoredis.server.memory.eviction import Eviction
 from makoredis.server.request.waiting import Waiting
@@ -104,7 +105,14 @@ class Census:
             "memory": [self.script_bytes, self._buffers],
             "mako": [self.disk_bytes],
         }
+        self._texts: dict[str, SectionText] = {}
         node.jobs.start("census", self._steps())
+
+    def text_of(self, title: str) -> SectionText:
+        """Returns what this node has last shown of a section."""
+        if title not in self._texts:
+            self._texts[title] = SectionText(title)
+        return self._texts[title]
 
     def forget(self, section: str) -> None:
         """Has a section of INFO that is requested by its name measured at once."""

@@ -201,7 +201,7 @@ def _script_memory(server: "Server") -> Lines:
 
 
 def _persistence(server: "Server") -> Lines:
-    node = server.node
+    node, saves = server.node, server.saves.info()
     checkpointers = node.keepers.checkpointers()
     is_running = int(any(checkpointer.is_running for checkpointer in checkpointers))
     last_seconds = [each.last_duration_seconds for each in checkpointers if each.last_success_at]
@@ -215,13 +215,13 @@ def _persistence(server: "Server") -> Lines:
         "current_fork_perc": "0.00",
         "current_save_keys_processed": 0,
         "current_save_keys_total": 0,
-        "rdb_changes_since_last_save": node.keepers.changes(),
-        "rdb_bgsave_in_progress": is_running,
-        "rdb_last_save_time": int(node.keepers.finished_at() or server.clock.started),
+        "rdb_changes_since_last_save": saves["rdb_changes_since_last_save"],
+        "rdb_bgsave_in_progress": saves["rdb_bgsave_in_progress"],
+        "rdb_last_save_time": saves["rdb_last_save_time"],
         "rdb_last_bgsave_status": "ok",
         "rdb_last_bgsave_time_sec": int(max(last_seconds, default=-1)),
         "rdb_current_bgsave_time_sec": -1,
-        "rdb_saves": node.keepers.count(),
+        "rdb_saves": saves["rdb_saves"],
         "rdb_last_cow_size": 0,
         "rdb_last_load_keys_expired": 0,
         "rdb_last_load_keys_loaded": server.keys_loaded,
@@ -242,7 +242,7 @@ def _persistence(server: "Server") -> Lines:
         "disk_writes": node.disk.write_count,
         "disk_last_write_usec": int(node.disk.last_write_seconds * 1_000_000),
         "disk_free_bytes": node.store.space.free_bytes(),
-        **server.saves.info(),
+        **saves,
     }
 
 
@@ -425,15 +425,9 @@ def section(server: "Server", name: str) -> Lines:
     return _SECTIONS[name][1](server)
 
 
-@lru_cache(maxsize=64)
-def _form(title: str, names: tuple[str, ...]) -> str:
-    """Returns the text of a section with `%s` for each value. Filling it takes a fifth of the time of joining lines."""
-    return "".join([f"# {title}\r\n", *[f"{name.replace('%', '%%')}:%s\r\n" for name in names]])
-
-
 def info_text(server: "Server", names: list[str], session: Client) -> str:
     """The text of INFO for these sections; none = the default ones. Unknown sections are left out."""
-    wanted = {section for name in names or ["default"] for section in _GROUPS.get(name, [name])}
+    wanted = {each for name in names for each in _GROUPS.get(name, [name])} if names else _GROUPS["default"]
     parts = []
     for name in names:
         server.census.forget(name)
@@ -445,5 +439,5 @@ def info_text(server: "Server", names: list[str], session: Client) -> str:
                 fields = keyspace(server, covered_shards(server.node, session))
             else:
                 fields = lines(server)
-            parts.append(_form(title, tuple(fields)) % tuple(fields.values()))
+            parts.append(server.census.text_of(title).of(fields))
     return "\r\n".join(parts)

@@ -247,7 +247,10 @@ class Routes:
 
     def call_count(self) -> int:
         """Since start or CONFIG RESETSTAT."""
-        return sum(route.calls for route in self._all)
+        count = 0
+        for route in self._all:
+            count += route.calls
+        return count
 
     def used(self) -> list[Route]:
         """Returns the routes that have been called since then."""

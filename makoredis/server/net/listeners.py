@@ -131,11 +131,18 @@ class Listeners:
         return self._kind(int(text) if text.isdigit() else 0)
 
     def _kind(self, port: int) -> Port:
-        return next((kind for kind, pair in self.places.others.items() if port > 0 and port in pair), Port.PLAIN)
+        for kind, pair in self.places.others.items():
+            if port > 0 and port in pair:
+                return kind
+        return Port.PLAIN
 
     def bound_port(self, *, has_tls: bool = False) -> int:
         """The port that clients connect to (of use when 0 was asked for); 0 if there is none."""
-        return max((port for _, port, has in self.bound() if has == has_tls), default=0)
+        found = 0
+        for (_, asked, has), (_, port) in self._addresses.items():
+            if has == has_tls and port > found and self._kind(asked) is Port.PLAIN:
+                found = port
+        return found
 
     def described(self) -> dict[str, str]:
         """For INFO: by kind, where clients get in."""

@@ -220,8 +220,7 @@ def summed_terms(node: Node) -> int:
 
 def applied_index(node: Node, shard: ShardId) -> int:
     """Of the replica here, or else of the leader as it was last heard."""
-    summary = node.summaries.of(shard)
-    return 0 if summary is None else summary.applied_index
+    return node.summaries.applied_index(shard)
 
 
 def alive_nodes(node: Node) -> set[NodeId]:
