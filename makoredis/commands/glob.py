@@ -40,6 +40,17 @@ def matcher(pattern: bytes) -> Matcher:
     return _compile(pattern).match
 
 
+class Pattern:
+    """One of many patterns that each text is tried on. Its literal beginning rules most texts out without a call."""
+
+    def __init__(self, pattern: bytes) -> None:
+        self._prefix = _ends(pattern)[0]
+        self._matches = matcher(pattern)
+
+    def matches(self, text: bytes) -> bool:
+        return text.startswith(self._prefix) and bool(self._matches(text))
+
+
 def matching(pattern: bytes, texts: list[bytes]) -> list[bytes]:
     """Returns the texts that match. The literal ends of the pattern are compared first, and often decide alone."""
     if pattern == b"*":

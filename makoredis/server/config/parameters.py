@@ -7,8 +7,8 @@ it, and the log names it as having no effect.
 
 import json
 import re
-from collections.abc import Callable, Iterator, Mapping
-from functools import partial
+from collections.abc import Callable, Mapping
+from functools import cache, partial
 from importlib.resources import files
 
 import msgspec
@@ -16,7 +16,7 @@ import msgspec
 from makoredis.base.errors import ClientError
 from makoredis.base.record import record
 from makoredis.commands.arguments import unsigned
-from makoredis.commands.glob import matches
+from makoredis.commands.glob import matching
 from makoredis.commands.time_series.options import parse_compactions
 from resp.numbers import format_double, parse_double, parse_integer
 
@@ -311,18 +311,19 @@ class ParameterTable:
         shown = hook(value) if hook is not None else None
         self.values[name] = value if shown is None else shown
 
-    def matching(self, patterns: tuple[bytes, ...]) -> Iterator[tuple[str, str]]:
+    def matching(self, patterns: tuple[bytes, ...]) -> list[tuple[str, str]]:
         """CONFIG GET: names (aliases too, when asked for) and values."""
-        wanted = [pattern.lower() for pattern in patterns]
-        for name in (*PARAMETERS, *ALIASES):
-            said = name.encode()
-            target = ALIASES.get(name, name)
-            if PARAMETERS[target].is_hidden:
-                found = said in wanted
-            else:
-                found = any(matches(pattern, said) for pattern in wanted)
-            if found:
-                yield name, self.values[target]
+        wanted = {pattern.lower() for pattern in patterns}
+        names, shown = _names()
+        found = wanted.intersection(names).union(*[matching(pattern, shown) for pattern in wanted])
+        return [(name, self.values[target]) for said, (name, target) in names.items() if said in found]
+
+
+@cache
+def _names() -> tuple[dict[bytes, tuple[str, str]], list[bytes]]:
+    """Returns each name and alias as a client says it, with its parameter; and those that a pattern may find."""
+    names = {name.encode(): (name, ALIASES.get(name, name)) for name in (*PARAMETERS, *ALIASES)}
+    return names, [said for said, (_, target) in names.items() if not PARAMETERS[target].is_hidden]
 
 
 def _failed(name: str, reason: str) -> ClientError:

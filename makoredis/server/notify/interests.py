@@ -18,7 +18,7 @@ from itertools import chain
 from makoredis.base.ids import NodeId
 from makoredis.cluster.net.messages import Listeners
 from makoredis.cluster.node import Node
-from makoredis.commands.glob import Matcher, matcher
+from makoredis.commands.glob import Pattern
 from makoredis.data import events
 from makoredis.data.tables import delete
 from makoredis.server.config.config import Config
@@ -65,7 +65,7 @@ class Interests:
         self.changed: set[Interest] = set()
         """Of this node, since it told the others last."""
         self._elsewhere: dict[NodeId, dict[Interest, int]] = {}
-        self._matchers: dict[bytes, Matcher] = {}
+        self._matchers: dict[bytes, Pattern] = {}
         """Of the other nodes' patterns."""
         self._configured: dict[NodeId, int] = {}
         """The `notify-keyspace-events` of each node as it was told last, kept when the node is gone."""
@@ -78,8 +78,8 @@ class Interests:
         for known in present:
             total += known.get((SHARD_CHANNEL if is_sharded else CHANNEL, channel), 0)
         if self._matchers and not is_sharded:
-            for pattern, matches in self._matchers.items():
-                if matches(channel):
+            for pattern, matcher in self._matchers.items():
+                if matcher.matches(channel):
                     total += sum(known.get((PATTERN, pattern), 0) for known in present)
         return total
 
@@ -148,7 +148,7 @@ class Interests:
     def _follow_pattern(self, name: bytes) -> None:
         """Keeps a pattern's matcher for as long as another node has subscribers to it."""
         if any((PATTERN, name) in known for known in self._elsewhere.values()):
-            self._matchers[name] = self._matchers.get(name) or matcher(name)
+            self._matchers[name] = self._matchers.get(name) or Pattern(name)
         elif name in self._matchers:
             delete(self._matchers, name)
 

@@ -10,7 +10,7 @@ from functools import partial
 
 from makoredis.cluster.net.feed_messages import Notices
 from makoredis.cluster.node import Node
-from makoredis.commands.glob import Matcher, matcher
+from makoredis.commands.glob import Pattern
 from makoredis.data import events
 from makoredis.data.once import PRIVATE_RECORDS
 from makoredis.data.tables import delete
@@ -40,7 +40,7 @@ class PubSub:
         self.shard_channels: dict[bytes, Subscribers] = {}
         self._tables = (self.channels, self.patterns, self.shard_channels)
         """By kind: `CHANNEL`, `PATTERN`, `SHARD_CHANNEL`."""
-        self._matchers: dict[bytes, Matcher] = {}
+        self._matchers: dict[bytes, Pattern] = {}
         """Of `patterns`, in the same order."""
         self._cluster_clients: set[int] = set()
         """The ids of those that have subscribed to anything."""
@@ -51,7 +51,7 @@ class PubSub:
     def subscribe(self, session: Session, kind: int, name: bytes) -> None:
         """Adds a session to a channel, or to all whose name matches a pattern; again is the same as once."""
         if kind == PATTERN and name not in self._matchers:
-            self._matchers[name] = matcher(name)  # first: if it fails, no table has changed
+            self._matchers[name] = Pattern(name)  # first: if it fails, no table has changed
         session.subscribe(kind, name)
         if is_cluster_client(self.node, session):
             self._cluster_clients.add(session.id)
@@ -85,8 +85,8 @@ class PubSub:
         if is_sharded:
             return count + len(self.shard_channels.get(channel, ()))
         count += len(self.channels.get(channel, ()))
-        for pattern, matches in self._matchers.items():
-            if matches(channel):
+        for pattern, matcher in self._matchers.items():
+            if matcher.matches(channel):
                 count += len(self.patterns[pattern])
         return count
 
@@ -116,8 +116,8 @@ class PubSub:
         if subscribers is not None:
             push(subscribers, (b"smessage" if is_sharded else b"message", channel, text))
         if not is_sharded:
-            for pattern, matches in self._matchers.items():
-                if matches(channel):
+            for pattern, matcher in self._matchers.items():
+                if matcher.matches(channel):
                     push(self.patterns[pattern], (b"pmessage", pattern, channel, text))
 
 

@@ -104,3 +104,8 @@ def test_a_long_pattern_takes_little_memory(piece: bytes) -> None:
         assert tracemalloc.get_traced_memory()[1] < 100 * len(pattern)
     finally:
         tracemalloc.stop()
+
+
+def test_the_literal_beginning_of_a_pattern_rules_out_no_match():
+    for pattern, text, expected in CASES:
+        assert glob.Pattern(pattern).matches(text) is expected, (pattern, text)

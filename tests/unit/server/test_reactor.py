@@ -188,7 +188,7 @@ def test_a_defect_in_a_backlog_ends_one_session(server: Server, monkeypatch: pyt
 
 def test_a_pattern_that_fails_leaves_no_subscription_behind(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     unlucky, _ = connect(server)
-    monkeypatch.setattr("makoredis.server.notify.pubsub.matcher", fail)
+    monkeypatch.setattr("makoredis.server.notify.pubsub.Pattern", fail)
     unlucky.sendall(b"PSUBSCRIBE a*\r\n")
     assert server.reactor.turn()
     assert unlucky.recv(100).startswith(b"-ERR internal error")
