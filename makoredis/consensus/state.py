@@ -275,8 +275,8 @@ class RaftState:
     @property
     def is_only_voter(self) -> bool:
         """Whether this replica is a quorum by itself."""
-        configuration = self.membership.configuration
-        return configuration.voters == (self.node,) and configuration.outgoing in ((), (self.node,))
+        voters, outgoing = self.membership.configuration.voters, self.membership.configuration.outgoing
+        return len(voters) == 1 and voters[0] == self.node and (len(outgoing) == 0 or outgoing == voters)
 
     @property
     def is_leader_live(self) -> bool:
