@@ -174,6 +174,12 @@ def test_a_block_changes_each_page_once_and_fills_it(monkeypatch):
     assert len(changes) == 5 and database.last_use(keys[0], 0) == NOW_MS and not database.uses.recent.keys() & keys
 
 
+def test_a_stored_block_that_repeats_a_key_leaves_one():
+    space, database = taking_new()
+    blocks.load(database, blocks.block_of([b"k", b"k"], [b"old", b"new"], [0, 0]), space.config)
+    assert database.size == 21 and database.peek(b"k") == b"new"
+
+
 def test_a_block_passes_over_a_page_that_cannot_be_split(monkeypatch):
     space, database = taking_new()
     monkeypatch.setattr(table, "PAGE_KEYS_MAX", 1)
@@ -187,8 +193,8 @@ def test_a_block_passes_over_a_page_that_cannot_be_split(monkeypatch):
 def test_a_bad_value_takes_its_whole_block_out_of_the_pages(tag, body):
     space, database = taking_new()
     before, access = (contents(space), database.slots_used), Access(space, Random(1), 0, NOW_MS)
-    block = blocks.Block([b""] * 3, b"s%bs" % tag.encode(), [b"v", body, b"v"], [0, 0, NOW_MS + 1])
-    assert run(space, "MAKO.LOAD", "NX", block.encode(), *"abc", access=access) == "ERR Bad data format"
+    block = blocks.Block([b""] * 4, b"s%bss" % tag.encode(), [b"v", body, b"v", b"v"], [0, 0, NOW_MS + 1, 1 << 62])
+    assert run(space, "MAKO.LOAD", "NX", block.encode(), *"abcd", access=access) == "ERR Bad data format"
     assert (contents(space), database.slots_used) == before and not access.effects and not access.undo
     check_counts(space)
 

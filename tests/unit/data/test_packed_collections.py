@@ -310,3 +310,9 @@ def test_only_the_shortest_form_of_an_integer_is_valid():
         else:
             with pytest.raises(ValueError, match="malformed score"):
                 SortedSet.from_packed(b"\x01m" + entry)
+
+
+def test_a_name_is_compared_without_its_neighbours():
+    with pytest.raises(ValueError, match="repeats"):
+        Set.from_packed(packed.pack([b"a", b"", b"b", b""]))
+    assert Hash.from_packed(packed.pack([b"a:xy", b"b:xy", b"b:xy", b""])).names() == [b"a:xy", b"b:xy"]
