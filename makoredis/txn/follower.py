@@ -1,9 +1,11 @@
-"""Applies committed log entries so that a node's replicas form one consistent snapshot over all shards.
+"""Applies committed log entries so that a node's replicas show all shards as of one timestamp.
+
+That view serves READONLY clients. The source calls it the node's *snapshot*; it is not Raft's snapshot.
 
 A shard's log may have half of a transaction whose other half is lost. So committed entries wait until `W`, the lowest
 watermark of all shards, has passed their transactions. Then those of all shards are applied together. At that point
-every dependency is decided: it has a timestamp of at most `W`, so either the watermark of its own epoch covers it, or a
-later epoch was announced together with the end of the earlier one.
+each dependency is known to be final or void: it has a timestamp of at most `W`, so either the watermark of its own
+epoch covers it, or a later epoch was announced together with the end of the earlier one.
 
 Transactions of one shard are applied in log order. A log is not sorted by timestamps, but those that conflict are in
 the same order in both, and the others commute.
@@ -11,8 +13,9 @@ the same order in both, and the others commute.
 A shard that the node leads itself is ahead of the snapshot. A key there is read directly if it was not written since
 the snapshot; any other read goes through the leader.
 
-The same holds for a replica that has waited for `W` for `PATIENCE_SECONDS`. It goes on alone with the transactions that
-are decided, so that a shard which is down costs the others neither memory nor checkpoints (`stragglers`).
+While a shard is down, `W` stands still, and the other replicas could neither free their logs nor take checkpoints. So
+after `PATIENCE_SECONDS` a replica moves ahead of the snapshot too, and is read by the same rule. It applies its final
+transactions, and keeps those that depend on the failed shard aside as *stragglers*.
 """
 
 from collections import deque
@@ -35,7 +38,8 @@ Local = Replica | Participant
 
 
 def replica_of(local: Local) -> Replica:
-    """Returns a shard's replica on this node, which stays the same object while the node leads the shard."""
+    """Returns a shard's replica on this node, given either that replica or, while the node leads the shard, the leader
+    that is built on it."""
     return local.replica if isinstance(local, Participant) else local
 
 
@@ -59,8 +63,8 @@ class Snapshot:
         self.ts = 0
         """The snapshot shows the transactions up to this timestamp, which never decreases."""
         self.floor_ts = 0
-        """The snapshot is incomplete below this timestamp, because some keys were then in a shard that has been
-        removed."""
+        """The replicas serve no READONLY read until they have reached this timestamp. Before it, some keys were in a
+        shard that has since been removed, so they would seem to be missing."""
         self.read_floor_ts = 0
         """No client may read the snapshot until it has reached this timestamp. WAIT raises it, so that READONLY reads
         then show the writes that WAIT has confirmed."""
@@ -75,7 +79,7 @@ class Snapshot:
         long a committed transaction has waited to be applied."""
         self._overdue: dict[int, int] = {}
         """By shard, the timestamp up to which its committed transactions have waited too long for the other shards'
-        watermarks. Its replica applies the decided ones among them alone."""
+        watermarks. Its replica stops waiting, and applies those of them that are known to be final."""
 
     @property
     def is_whole(self) -> bool:
@@ -86,7 +90,8 @@ class Snapshot:
         return all(self.ts >= each.rows_ts or shard in self.absent for shard, each in self.local.items())
 
     def has(self, shard: int) -> bool:
-        """Whether the snapshot includes a shard: its replica here is sound, and has everything up to `ts`."""
+        """Whether READONLY clients can read a shard on this node. Its replica must have data that agrees with the other
+        replicas, and must have reached the timestamp at which the node shows all shards."""
         local = self.local.get(shard)
         return local is not None and local.ts >= self.ts and shard not in self.absent and shard not in self.outvoted
 
@@ -136,8 +141,8 @@ class Snapshot:
         return True
 
     def _catch_up(self, local: Local) -> None:
-        """Applies a bounded portion of the log of a replica that is behind the snapshot, because it came to this node
-        later."""
+        """Applies a bounded portion of the log of a replica that was added to this node later than the others. It has
+        to reach their common timestamp before READONLY clients can read it."""
         rare_branch("replica: a late one catches up with the snapshot")
         ts = min(self.ts, local.complete_to)
         step = local.step_to(ts)
@@ -145,8 +150,9 @@ class Snapshot:
         self.is_behind |= step < ts and local.ts >= step
 
     def _pass(self) -> None:
-        """Lets each replica that has waited too long for the other shards' watermarks go on alone: it applies a bounded
-        portion of its transactions that are known to be final, and skips the void ones."""
+        """Lets each replica that has waited too long for the other shards' watermarks move ahead of the node's other
+        replicas. It applies a bounded portion of its final transactions, and skips the void ones. READONLY reads of the
+        keys that they change then go to the leader."""
         overdue, self._overdue = self._overdue, {}
         for shard, ts in overdue.items():
             local = self.local.get(shard)
@@ -158,9 +164,11 @@ class Snapshot:
                 self._overdue[shard], self.is_behind = ts, True
 
     def may_read(self, session_ts: int) -> bool:
-        """Whether a session that has seen the data as of `session_ts` may read this snapshot.
+        """Whether a READONLY client may read this node's replicas: they must be complete, and at least as new as
+        `session_ts`, the newest data that the client has seen.
 
-        The session then has to remember `ts`. So its reads never go back in time, and it sees its own writes.
+        The caller then raises the session's timestamp to `self.ts`. So a client's reads never go back in time, and it
+        sees its own writes.
         """
         return self.ts >= session_ts and self.ts >= self.read_floor_ts and self.is_whole
 

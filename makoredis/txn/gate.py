@@ -51,7 +51,8 @@ class JointGate(Gate):
 
 
 def void(gate: Gate) -> list[Gate]:
-    """Marks a gate as void after a rollback, with all joint gates that wait for it. Returns these gates."""
+    """Marks a gate as void after a rollback, so that it never opens. A reply that needs several gates waits at a joint
+    gate, and those that need this gate become void too. Returns the gate and all those joint gates."""
     gate.is_void = True
     gates = [gate]
     for waiter in gate.waiters:

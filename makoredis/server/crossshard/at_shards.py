@@ -49,7 +49,8 @@ _USING_TIME: Final = frozenset((
     *("MSETEX", "MAKO.LOAD", "INCREX", "XIDMPRECORD"),
     *("XADD", "XREADGROUP", "XCLAIM", "XAUTOCLAIM", "XPENDING", "XGROUP|CREATECONSUMER", "XINFO|CONSUMERS"),
 ))  # fmt: skip
-"""The commands whose reply or effect follows the time even if no key expires. So does SET with options."""
+"""The commands whose reply or effect depends on the clock even if no key expires, so that all shards must run them with
+the transaction's agreed time. A SET with any option counts too, and is checked separately."""
 _ERROR: Final = ord("-")
 
 

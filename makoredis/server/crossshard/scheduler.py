@@ -1,14 +1,15 @@
 """Starts the cross-shard transactions of this node's clients at the coordinator, and takes their outcomes.
 
-A request executes at the shards if it can (`at_shards`), and otherwise fetches its values (`fetching`). To save
-messages, the requests of several clients share one transaction: they are *members* of a *group*. `contention` forms the
-groups, and a group begins when `window` has room for another transaction.
+A request whose commands each stay in one shard executes at the shards (`at_shards`). Any other has the shards lock its
+keys and send their values, and runs on this node (`fetching`). To save messages, the requests of several clients share
+one transaction: they are *members* of a *group*. The module `contention` forms the groups, and `window` limits how many
+are in flight.
 
-* A shared group has a single attempt. If that fails, nothing has happened, and its members are grouped again.
-* If a shard votes no, for a full disk for example, the members fetch instead, which gives each command its exact reply.
-* If members touch keys that they have not named, the run is discarded and the group *grows*: a new group with these
-  keys too takes over its locks. So the values from which the names were made are still the same in the next run.
-* If watches of a group fail at the shards, those members are answered, and a group of the others takes over its locks.
+* A group of several clients has a single attempt. If that fails, nothing has happened, and they are grouped again.
+* If a shard refuses its part, for a full disk for example, the members fetch instead. Then only the writes get errors.
+* A script may compute a key's name from a value, and so touch a key that was not fetched. The run is then discarded and
+  the group *grows*: a new group with that key too takes over the locks, so the next run computes the same name.
+* If some members' watches fail at the shards, those are answered, and a group of the others takes over the locks.
 """
 
 from collections.abc import Callable, Collection, Hashable, Mapping
@@ -97,12 +98,12 @@ class Scheduler:
         self._divisions: dict[Group, Division] = {}
         self._behind_fences: list[Member] = []
         self.behind_indexes: list[Member] = []
-        """These requests wait for a search index, and start again at the next tick."""
+        """The searches that found an index still being built. They start again at the next tick."""
         self._begun: dict[Group, None] = {}
         """The groups of requests whose transactions the coordinator is running, until their outcomes are taken."""
         self._operations: set[Operation] = set()
-        """The internal transactions on whole shards that wait to begin, because too many cross-shard transactions are
-        in flight."""
+        """The transactions of commands without keys, such as FLUSHALL or KEYS, that wait to begin because too many
+        cross-shard transactions are in flight."""
 
     # -- arriving
 
@@ -119,8 +120,8 @@ class Scheduler:
         self._start(member)
 
     def coordinate(self, ticket: Hashable, parts: Mapping[int, Part], session: Session, *, is_read_only: bool) -> None:
-        """Schedules an internal transaction on whole shards. It is never part of a group commit, and its outcome goes
-        to the router under `ticket`."""
+        """Schedules the transaction of a command without keys, such as FLUSHALL or KEYS, given each shard's part. It is
+        never shared with other clients, and its outcome goes to the router under `ticket`."""
         operation = Operation(ticket, parts, session, is_read_only, self.shards.knowledge.set_version)
         self._operations.add(operation)
         self.window.add(operation)
@@ -144,7 +145,8 @@ class Scheduler:
 
     def _start(self, member: Member) -> None:
         """Queues a cross-shard request for a transaction, for the first time or again with keys that its last run
-        lacked. It runs here at once if it names no keys, or may read them from this node's snapshot."""
+        lacked. Two kinds of request need no transaction and run here at once: one without keys, and a read that this
+        node's own replicas can answer."""
         if not member.is_live():
             return
         if member.needs is not None and not self.fetching.needs_shards(member):
@@ -178,8 +180,9 @@ class Scheduler:
                 self._enter(member)
 
     def postpone(self, delays_us: dict[int, int]) -> None:
-        """Extends each transaction's deadline by the longest extension that one of its clients was granted. `delays_us`
-        is by session id."""
+        """Extends the transactions' timeouts by time that must not count against them, as when a leader reports
+        progress on a long command. `delays_us` has that time by session id. A shared transaction gets the longest of
+        its clients'."""
 
         def delay_us(plan: Plan) -> int:
             ticket = plan.ticket
@@ -189,10 +192,11 @@ class Scheduler:
         self.coordinator.postpone(delay_us)
 
     def give_up(self, overdue: list[Session], end: Callable[[Session, bool], None]) -> None:
-        """Calls `end` for those timed-out requests that may be answered now, with whether they may have taken effect.
+        """Calls `end` for timed-out requests, with whether they may have taken effect. It does so for a request whose
+        transaction has not begun, and for one in a group commit that only reads or is already committed.
 
-        The others end soon: the coordinator ends a transaction of one request at the same deadline, and a group commit
-        has only one attempt.
+        The others end soon by themselves. The coordinator times out a transaction of a single request at the same
+        moment, and a group commit has only one attempt.
         """
         if not overdue:
             return
@@ -353,8 +357,9 @@ class Scheduler:
             self._grow(group, missing)
 
     def _grow(self, group: Group, missing: Missing) -> None:
-        """Replaces a group commit whose requests have touched unfetched keys by one that fetches those too. Does
-        nothing if they are too many, one of their shards is silent, or the group has been replaced too often."""
+        """Replaces a group commit whose scripts have touched keys that it had not fetched by one that fetches those
+        too, and takes over its locks. It does nothing if the keys are too many, one of their shards does not respond,
+        or the group has been replaced too often. The requests are then grouped again without the locks."""
         more = {name: int(self.shards.slots.shard_of(name[1])) for name in missing.names}
         is_much = missing.needs_all_shards() or len(more) > NAMES_MAX
         if is_much or group.growths >= GROWTHS_MAX or not self.coordinator.liveness.hears(more.values()):

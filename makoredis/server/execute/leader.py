@@ -5,13 +5,14 @@ client wait for something that only another needs:
 
 * Reads of keys without a pending write are answered at once.
 * The other reads, and the writes, are one transaction each for every set of shards whose pending work they see.
-* A transaction that only publishes is not logged where no peer or feed consumer could read it.
-* Requests on the fast path that depend on nothing pending are one transaction, ahead of the others.
-* Requests behind the same queued cross-shard transactions get one place in the shard's order, and run together there.
+* A transaction with nothing but PUBLISH is not logged if no other node and no change feed could read the messages.
+* Requests on Jetpack's fast path, which their node has also sent to the followers, are one transaction ahead of the
+  others, provided that they depend on nothing pending.
+* Requests whose keys are reserved by the same cross-shard transactions wait for those, and then run together.
 * A request over several shards, such as a script, may be sent to the leader of its hottest key. It waits there as a
   *guest* until the other shards have lent it their keys (`crossshard.home_last`).
-* A request that has to wait, for a lock or a lease, or that cannot share a transaction, goes to the shard's
-  `Participant`, which runs it later through the same loop (`performing`).
+* A request that has to wait for a lock or a lease, or that cannot share a transaction, runs later and alone
+  (`performing`).
 """
 
 from collections.abc import Callable
@@ -117,8 +118,9 @@ class Batch(AtGate):
         shards.send(NodeId(self.node), BatchAnswered(self.incarnation, self.ts, sessions, sequences, attempts, results))
 
     def turn_away(self) -> None:
-        """Tells the clients' node to retry, because the batch's gate is void. The retries find out whether the requests
-        took effect."""
+        """Tells the clients' node to send the batch's requests again, because this leader has rolled them back or has
+        lost its leadership. A new leader may still commit them, and then answers the retries with their logged
+        replies."""
         for request in self.requests:
             if self.node != self.leader.shards.node or request.batch is self:
                 request.set_batch(None)
@@ -138,7 +140,8 @@ class Deferred(AtGate):
 
 
 class EmptyReply(AtGate):
-    """Sends an empty reply to an internal operation when the gate at which it waits opens."""
+    """Waits at a gate for another node, and sends that node an empty reply when the gate opens. The node needs no
+    result, and only has to know that the wait is over."""
 
     def __init__(self, shards: Shards, ticket: Ticket) -> None:
         self.shards = shards
@@ -370,8 +373,8 @@ class Leader:
         return others
 
     def needs_checks(self, participant: Participant) -> bool:
-        """Whether requests must run one by one instead of in a shared transaction: because writes are being refused,
-        their sizes are measured, or key misses cause notifications."""
+        """Whether requests must run one by one instead of in a shared transaction. That holds while writes are refused,
+        while key misses cause notifications, and for a while after a transaction was too large for a log entry."""
         return (
             self.conditions.leader_refusal(participant.space) is not None
             or self.conditions.notes_misses
@@ -412,8 +415,8 @@ class Leader:
     def _run_group(
         self, participant: Participant, batch: Batch, *, is_write: bool, awaited: frozenset[int] = NO_SHARDS
     ) -> None:
-        """Runs requests in as few transactions as their size allows. `awaited` has the other shards for which their
-        replies wait."""
+        """Runs the reads or the writes of a batch in as few transactions as their size allows. The caller has grouped
+        the requests so that all their replies wait for the same other shards, which it passes as `awaited`."""
         # Only the network makes a copy late. But a parked request is served only while it is its session's last one.
         if batch.node != self.shards.node or participant.is_synchronous or len(participant.awaited.names) > 0:
             batch = batch.of(self._admit(participant, batch))
@@ -588,8 +591,9 @@ class Leader:
         return waiters
 
     def _park(self, participant: Participant, batch: Batch, request: Request) -> None:
-        """Keeps a blocked request, such as a BLPOP, at this leader, which runs it again when its keys change. That of a
-        client with CLIENT TRACKING is not kept, because the client's node has to note each read."""
+        """Keeps a blocked request, such as a BLPOP, at this leader, which runs it again when its keys change. The
+        request of a client with CLIENT TRACKING waits on the client's node instead, because that node has to note each
+        read."""
         blocked = request.blocked_on
         if blocked is None or request.path == SIGNED:
             return

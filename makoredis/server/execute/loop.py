@@ -1,12 +1,12 @@
-"""The one loop that executes commands: on a leader's keys, on fetched copies (a *workspace*), or on the snapshot.
+"""The one loop that executes commands: on a leader's keys, on fetched copies of keys, or on a follower's replicas.
 
 It runs a request step by step; a *step* is one command or one MULTI block. Invariants:
 
 * A step that cannot finish is rolled back alone, and its request stops there. Other requests are not affected.
 * A step that raises is rolled back alone, and is answered with an error.
 * Clients that wait for a key are served right behind the step that changes it, in the same transaction.
-* Nothing is counted or sent here, because the transaction may still be rolled back. A request is counted on its
-  client's node, when its result is final. Only a slow command is also recorded where it has run.
+* Nothing is sent or added to INFO's statistics here, because the transaction may still be rolled back. The client's
+  node does both when the result is final. Only a slow command is also recorded where it has run.
 """
 
 import traceback
@@ -81,10 +81,12 @@ class Execution:
     def __init__(
         self, handlers: Handlers, access: Access, participant: Participant | None, *, is_write: bool, is_shared: bool
     ) -> None:
-        """
+        """Prepares to run the requests of one transaction.
+
         Args:
-            participant: the shard's leader, which checks WATCH and knows the blocked clients; None if that is the
-                caller's job.
+            handlers: the implementations of the commands.
+            access: the transaction's view of the keys, which collects its effects.
+            participant: the shard's leader. Without one, the caller has to check WATCH and to serve blocked clients.
             is_shared: whether several clients' requests may share the transaction, so that a script must not run for
                 long.
         """
@@ -113,8 +115,9 @@ class Execution:
         self.served: list[Waiter] | None = None
         """The blocked clients that this transaction has served. Their requests hold the results."""
         self.tries: list[Try] | None = None
-        """One gate for each blocked client that this transaction has woken but could not serve itself. It opens when
-        that client has retried its command, and those that waited behind it have been served."""
+        """One gate for each blocked client that this transaction has woken but could not serve itself. The writer's
+        next command waits at these gates. One opens when its client has retried, and the clients that were blocked on
+        the key after it have been served."""
         self.watching: Watching | None = None
         self._reply_bytes = 0
         self._total_bytes_max: int = limits.REPLY_BYTES_MAX
@@ -263,8 +266,9 @@ class Execution:
         return nanos
 
     def _stop(self, request: Request, at: int, nanos: list[int]) -> None:
-        """Records in a request why its command or MULTI block at `at` has not run: it blocks, or has to run another
-        way. A blocking command waits only if it is the request's first."""
+        """Records in a request why its command or MULTI block at position `at` has not run: it blocks, or it needs keys
+        that this transaction cannot use, so that it has to be routed again. A blocking command that is not the
+        request's first only ends the request, and begins the next one."""
         if self.watching is not None:
             self.watching.restore(request, at)
         block, self._block = self._block, None
@@ -282,7 +286,8 @@ class Execution:
         run here. If it raises, only its own effects are rolled back.
 
         Args:
-            may_wait: whether a command that blocks keeps its effects: XREADGROUP creates the consumer.
+            may_wait: whether the client will wait if the command blocks. Only then are that command's effects kept,
+                such as the consumer that XREADGROUP has created.
         """
         access, kind, error = self.access, request.routes[at].kind, None
         effect_count, undo_count, notice_count = len(access.effects), len(access.undo), len(access.notices)
@@ -336,8 +341,8 @@ class Execution:
     def _fail_step(
         self, request: Request, at: int, nanos: list[int], error: ClientError | None, error_count: int
     ) -> bytes | None:
-        """Cleans up after a command or MULTI block that was rolled back. Returns its error replies, or None if it has
-        not failed, but has to wait or run another way."""
+        """Drops the errors that a rolled-back command or MULTI block had recorded, and selects its database again.
+        Returns its error replies, or None if it has not failed but blocks or has to be routed again."""
         notes = request.notes
         if notes is not None:
             del notes.errors[error_count:]
@@ -434,8 +439,9 @@ class Execution:
         raise refusal
 
     def _call_before(self, request: Request, at: int) -> None:
-        """Runs those commands of a MULTI block, up to position `at`, that concern the connection or the server instead
-        of keys. Does nothing while writes are refused, because the block may still be discarded."""
+        """Catches up on a MULTI block's commands before position `at` that concern the connection or the server, such
+        as CONFIG SET. This loop runs only commands on keys, and the client's node runs the others in between, in the
+        block's order. While writes are refused they wait until after the block, because it may still be discarded."""
         before = request.before
         if before is not None and self.refusal is None:
             scripting = self.handlers.scripting
@@ -456,8 +462,9 @@ class Execution:
     # -- steps of several commands, and steps that may leave their keys
 
     def _multi(self, request: Request, at: int, nanos: list[int]) -> bytes | None:
-        """Runs a MULTI block and returns its replies. Raises ClientError if one of its writes is refused, or a
-        condition on the block, such as MAKO ONCE, refuses it. `_step` then rolls the block back."""
+        """Runs a MULTI block and returns its replies; a nil reply if a watched key has changed. Raises ClientError if
+        one of its writes is refused, or if checking the block's condition or idempotency token gives an error. `_step`
+        then rolls the block back."""
         end = request.step_end(at) - 1
         count = end - at - 1
         if self._is_rare:

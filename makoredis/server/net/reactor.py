@@ -159,8 +159,9 @@ class Reactor:
         """The durations of the turns that had input, without the background jobs that ran after them."""
         self._watched: dict[int, Callable[[int], None]] = {}
         self._of_peers: set[int] = set()
-        """The watched descriptors that are known not to be listeners for clients, such as connections to other nodes.
-        Their events skip the check for a listener, whose handler would need a guard against exceptions."""
+        """The watched descriptors that do not accept clients, such as connections to other nodes. An error while
+        accepting a client is only logged, and this set saves other events the look-up that finds out whether to catch
+        errors."""
         self._before_output: Callable[[Session], None] | None = None
         self.doors = Doors(self, config, stats, dispatcher.acl)
 

@@ -4,8 +4,8 @@ A request consists of whole *steps*; a step is one command or one MULTI block. I
 whichever shards they are for. It begins and ends with a step on keys, because this node answers other commands at once.
 
 CLIENT REPLY and CLIENT CACHING concern only the connection. They are *set aside*: taken out of the request, and run
-when it is answered (`ClientRequest.asides`). With several shards, so is a WATCH that arrives right before its block.
-Both then take effect at one moment, so no key can change between them and no leader has to be asked.
+when it is answered (`ClientRequest.asides`). With several shards, a WATCH that arrives right before its MULTI block is
+set aside too. That WATCH counts as running at the same moment as the block, so it cannot fail and needs no leader.
 """
 
 from typing import Final

@@ -42,8 +42,8 @@ from resp.replies import QUEUED
 
 _NOT_QUEUED = frozenset(("EXEC", "DISCARD", "MULTI", "WATCH", "QUIT", "RESET"))
 _LEAVE_SHARDS_ALONE = frozenset(("connection", "transactions", "pubsub"))
-"""Commands of these Redis command groups cannot give any shard's log work when they run on this node. After any other
-such command, the node checks all shards for work at the end of the turn."""
+"""The Redis command groups whose commands cannot create work for a shard when they run on this node. After a local
+command of any other group, the node checks all shards for work at the end of the turn."""
 _SENTINEL_PORT: Final = Port.SENTINEL
 _FALL_BACK_ON_REPLICAS: Final = (b"ioredis", b"iovalkey")
 """The cluster clients of these libraries send all commands to replicas once their only master is lost."""
@@ -141,8 +141,8 @@ class Dispatcher:
         return error is not None
 
     def _is_stepwise(self) -> bool:
-        """Whether commands must be checked one by one, instead of being joined into one request: during a long script
-        or a CLIENT PAUSE, or while their sizes are measured."""
+        """Whether commands must be checked one by one, instead of being joined into one request. That holds during a
+        long script, during a CLIENT PAUSE, and for a while after a transaction was too large for a log entry."""
         conditions = self.conditions
         return conditions.is_busy or conditions.is_paused() or conditions.oversize.is_measured()
 
@@ -218,9 +218,12 @@ class Dispatcher:
         _end_command(session, route)
 
     def _may_be_repeat(self, session: Session, route: Route, argv: list[bytes], refusal: ClientError) -> bool:
-        """Delays the refusal of a command inside MULTI, as for lack of memory, if the block may be a retry. A block
-        with MAKO ONCE that has run before must get its stored reply instead of an error. Returns whether the refusal
-        was delayed."""
+        """Holds back the error for a command inside MULTI, such as OOM, until the leader has said whether the block has
+        run before. Returns whether the error was held back.
+
+        A client marks a block with `MAKO ONCE` to make it idempotent. A repeat of such a block must get its stored
+        reply, so the command is then queued. Otherwise the client gets the error.
+        """
         if session.multi is None or session.multi.has_failed:
             return False
         if session.multi.refusal is not None and refusal.text.startswith(NO_ROOM):

@@ -64,8 +64,8 @@ class Requests:
         self.queued: list[Session] = []
         """The sessions whose requests leave at the end of this turn."""
         self.ended: list[Session] = []
-        """The sessions whose requests were answered on this node, as by a timeout or a snapshot read. The router
-        finishes them."""
+        """The sessions whose requests have got their result without any leader, as from a timeout or a READONLY read of
+        this node's replicas. The router sends their replies."""
         self.forwarded_count = 0
         self.fences = Fences(leader.handlers.scripting)
         self.stalls = StallLog(node.shards)
@@ -99,7 +99,8 @@ class Requests:
         return len(self.fences.open) > 0
 
     def remote_count(self) -> int:
-        """How many requests wait for another node, or for a leader."""
+        """Returns how many requests this node cannot finish alone: those sent to a leader on another node, those whose
+        shard has no known leader, and those in a cross-shard transaction."""
         count = len(self.parked_elsewhere)
         for session in self.waits.running:
             request = session.request
@@ -162,9 +163,9 @@ class Requests:
         *,
         follows_commit: bool = False,
     ) -> None:
-        """Sends an internal operation to the leader of one shard or of the metadata group, while the session waits.
-        `then` gets the reply, and `again` starts over if keys have moved. `follows_commit` means that the client's
-        command has already taken effect in part."""
+        """Asks one leader to do something for a client's command, such as to list keys or to store a user, while the
+        client waits. `then` gets the reply, and `again` starts over if keys have moved. `follows_commit` means that the
+        command has already taken effect in part, so the user's rights are not checked again."""
         self.begin(session)
         session.request.set_errand(part, Errand(then, again, follows_commit=follows_commit))
         self.queue(session, shard)
@@ -253,9 +254,12 @@ class Requests:
         return []
 
     def _to_forward(self, session: Session) -> Request:
-        """Returns what to send to a leader on another node: normally the request itself. A request that needs its
-        client's connection cannot run there, and gets here only if the leadership has moved since it was routed. That
-        leader is then just asked for the result of an earlier attempt. If it has none, the request is routed again."""
+        """Returns what to send to a leader on another node: normally the request itself.
+
+        Some requests can run only on their client's node, such as a MULTI block with a command on the connection. One
+        of those gets here only if the leadership has moved since it was routed. The leader is then just asked for the
+        result of an earlier attempt. If it has none, the request is routed again.
+        """
         request = session.request
         if request.part is not None or not needs_connection(self.leader.conditions, session, request.path):
             return request
@@ -342,8 +346,8 @@ class Requests:
                 self.drop_if_abandoned(session)
 
     def is_led(self, names: list[Name]) -> bool:
-        """Returns whether the leaders of all these keys' shards are responding. That is only a hint, on which no
-        deadline depends."""
+        """Returns whether the leaders of all these keys' shards are responding. The answer may be outdated, so it only
+        helps to decide whether a request is worth waiting for. It never extends a request's timeout."""
         return all(self.shards.leaders.answers(shard) for shard in shards_for(self.shards.slots, names))
 
     def _is_cut_off(self, session: Session) -> bool:
@@ -429,8 +433,8 @@ def _first_closing_step(request: Request) -> int | None:
 
 
 def _only_completes(request: ClientRequest) -> bool:
-    """Returns whether an internal operation needs no check of the user's rights, because it only completes or reports a
-    command that has already run."""
+    """Returns whether a message to a leader needs no check of the user's rights, because it only completes or reports a
+    command that has already run. An example is the question whether an earlier attempt has a result."""
     part, errand = request.part, request.errand
     if errand is not None and errand.follows_commit:
         return True

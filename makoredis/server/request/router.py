@@ -1,8 +1,8 @@
 """Sends each request to the place where it runs, and answers its client when the result is final.
 
 `paths` chooses the place: one shard's leader, on this node or another; several leaders, through the scheduler; the
-metadata group's leader; or this node's snapshot. The choice depends on the commands and the session, never on how the
-commands arrived.
+leader of the metadata group, which replicates users and functions; or this node's own replicas, for a READONLY client.
+The choice depends on the commands and the session, never on how the commands arrived.
 
 If nothing of a request has run, for example because its keys have moved, it is routed again. It then gets a new id,
 because a leader may have logged the refusal under the old one. Every request ends in `Router.finish`.
@@ -100,8 +100,8 @@ class Router:
     # -- routing
 
     def start(self, session: Session, least: int = BATCH) -> None:
-        """Routes a session's request to where it runs. `least` rules out the cheaper ways to run it; by default, it may
-        simply join its leader's batch (`paths`)."""
+        """Routes a session's request to where it runs. `least` is the cheapest path (`paths`) that it may take. The
+        default lets it join its leader's batch; a retry passes a costlier one, such as locking or fetching its keys."""
         request = session.request
         request.limit_replies(session.reply_limit(self.conditions.reply_limit.step_bytes_max))
         self._begin(session, least)
@@ -136,11 +136,12 @@ class Router:
             (self._route if is_current else self._begin)(session, session.request.least)
 
     def _withhold(self, session: Session, again: Callable[[], None]) -> None:
-        """Holds or refuses a request that has not run, because users or settings have changed since it was admitted,
-        and it has not passed the new check (`rechecks`).
+        """Deals with a request that has not run, and that fails its new check after users or settings have changed.
 
-        Commands that `Cutter` has joined return to the client's input, to be checked one by one. Others cannot: the
-        dispatcher has used up their CLIENT REPLY SKIP and CLIENT CACHING, and has shown them to MONITOR.
+        A request that was joined from a pipeline returns to the client's input, where its commands are checked one by
+        one. Any other request gets an error if its user has lost the right, or else waits until CLIENT PAUSE ends. It
+        cannot return, because MONITOR has shown it and its CLIENT REPLY SKIP is used up. `again` starts the request
+        over.
         """
         request = session.request
         if self.authority.is_behind():
@@ -158,8 +159,9 @@ class Router:
                 session.wait.job.on_pause()
 
     def _repeat_operation(self, session: Session, again: Callable[[], None]) -> None:
-        """Repeats an internal operation that a shard has refused because this node had checked it against an outdated
-        version of the users, functions or settings. It is checked again first."""
+        """Repeats the work that a command such as FLUSHALL or KEYS asks of the leaders. A shard has refused that work
+        because this node's users or settings were outdated. So the command is checked again, and is withheld if it
+        fails."""
         self.requests.begin(session)
         if self.requests.rechecks.renew(session):
             again()
@@ -209,8 +211,9 @@ class Router:
         *,
         is_read_only: bool,
     ) -> None:
-        """Runs internal operations on several shards as one transaction, while the session waits. `then` gets the
-        result. `again` is called to start over, as when keys have moved to another shard."""
+        """Runs the shards' parts of a command without keys, such as FLUSHALL or KEYS, as one transaction while the
+        client waits. `then` gets the result. `again` is called to start over, as when keys have moved to another
+        shard."""
         self.requests.begin(session)
         if session.awaits_fence(parts):
             self.retry_later(session, again)
@@ -379,8 +382,8 @@ class Router:
             requests.flush()
 
     def _recall_closing(self) -> None:
-        """Ends the sessions that are being closed and whose cross-shard transactions can still be aborted, so that
-        these take no effect after the close."""
+        """Closes at once each closing session whose cross-shard request has not taken effect and can still be dropped,
+        so that it takes no effect after the close. The other closing sessions wait for their results."""
         closing = self.clients.closing
         closing[:] = [each for each in closing if each.closed_reason is None]
         scheduled = [each for each in closing if each.request.state is State.SCHEDULED]
@@ -465,7 +468,8 @@ class Router:
                 self.requests.turned_away(session)
 
     def _take(self, result: Reply | Finished) -> None:
-        """Takes the result of an internal operation, or of a request that ran outside a batch."""
+        """Hands a result that did not come in a batch to its session. That answers the client, routes the request
+        again, or continues the command that had asked the leaders for something, such as KEYS."""
         ticket = result.ticket
         assert isinstance(ticket, Ticket)
         session = self.requests.find(ticket.incarnation, ticket.session, ticket.sequence, ticket.attempt)
@@ -572,7 +576,8 @@ class Router:
             self.clients.waits.unsuspend(session)()
 
     def _is_abandoned(self, session: Session) -> bool:
-        """Returns whether a client has shut down its side, and was blocked or has seen no progress for a while."""
+        """Returns whether a request can be dropped. Its client must have closed its end of the connection. And the
+        request must either be a blocking command that has waited, or have had no result for `PATIENCE_SECONDS`."""
         if session.connection.peer is SENDING:
             return False
         job = session.wait.job

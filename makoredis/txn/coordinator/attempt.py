@@ -5,7 +5,7 @@ from enum import IntEnum
 from typing import Final
 
 from makoredis.data.effects import Effect
-from makoredis.txn.messages import Commit, Part, Prepared, Proposed, TransactionId, Way
+from makoredis.txn.messages import Commit, Part, Prepare, Prepared, Proposed, TransactionId, Way
 from makoredis.txn.watermark.vectors import Vector, WireVector
 
 Combine = Callable[[Mapping[int, bytes]], dict[int, list[Effect]] | None]
@@ -155,6 +155,32 @@ class Attempt:
     def enter(self, phase: Phase, now_us: int, phase_us: int) -> None:
         """The only place where the phase changes."""
         self.phase, self.phase_us, self.phase_ends_us = phase, phase_us, now_us + phase_us
+
+    def prepare_for(self, shard: int, node: int, latest_authority: int) -> Prepare:
+        """Returns the message that asks a shard to take part. `node` is the coordinator's."""
+        plan = self.plan
+        return Prepare(
+            self.id,
+            node,
+            self.epochs if plan.home is None else [*self.epochs, plan.home],
+            self.started_ts,
+            plan.parts[shard],
+            plan.is_read_only,
+            self.may_wait_at(shard),
+            0,
+            self.replaces,
+            int(self.has_answered(shard)),
+            False,
+            plan.set_version,
+            int(self.way),
+            self.known_ts,
+            plan.is_independent,
+            self.is_wide,
+            plan.session,
+            False,
+            plan.wants_exposed,
+            latest_authority if plan.authority is None else plan.authority,
+        )
 
     def is_undecided(self) -> bool:
         """Whether it may be aborted."""

@@ -6,20 +6,22 @@ largest proposal. When it reaches the front,
 * an *independent* transaction, which needs no votes, is already committed: each shard runs its part and sends results;
 * any other locks its keys and votes, and is committed with all votes (speculative two-phase commit, Mako §4).
 
-Without contention, two shortcuts save that round trip (`Way`): a transaction that locks asks for its votes at once, and
-an independent read of old keys is answered at once. If one shard has to queue it instead, all do.
+Without contention, two shortcuts save the round trip for the proposals (`Way`). A transaction that locks asks for its
+votes at once. An independent read is answered at once if its keys were last written before its timestamp. If one shard
+cannot take the shortcut, all shards queue the transaction.
 
 In a *loan*, other shards lock keys and lend them to a shard led here, the *home*, which runs it and decides alone.
 
-The transaction's vector has the dependencies that the participants saw and, unless they only voted on a read, each
-participant's epoch at the timestamp. Nothing has been replicated so far. The reply waits until
+The transaction's vector has the dependencies that the participants saw. It also requires each participant's present
+leadership to reach the timestamp, except in a read under locks. Nothing has been replicated so far. The reply waits
+until
 
-* writing: one participant has committed, or all have sent results, and the vector is satisfied. Satisfied means that
-  every participant's `closed_ts` has passed the timestamp, so each has decided, and they decide alike;
+* writing: one participant has committed, or all have sent results, and the vector is satisfied. Every participant's
+  watermark has then passed the timestamp, so each has committed or aborted, and they all do the same;
 * reading under locks: every participant confirms that it held them until the release, and what was read is final.
 
-A broken vector or an `Aborted` means that the attempt has no effect and never will: the whole transaction starts again
-as a new attempt. Without either, after the time limit, the outcome is unknown and said to be so.
+If a failover voids the attempt or a participant aborts it, it has no effect and never will: the whole transaction
+starts again as a new attempt. If the time limit passes first, the client is told that the outcome is unknown.
 """
 
 from collections import OrderedDict
@@ -74,8 +76,9 @@ class Coordinator:
         self.ways = Ways()
         self.now_us = 0
         self.are_shards_near = False
-        """Whether watermarks arrive sooner from the leaders than through this node's replicas. Only then may a write to
-        all shards skip collecting its keys' dependencies (`Prepare.is_wide`). The node sets this."""
+        """Whether the leaders are close to this node, as within one region. Only then does a write to all shards skip
+        asking what its keys depend on, and simply wait for every shard's watermark (`Prepare.is_wide`). Between regions
+        that wait would cost more than it saves. The node sets this."""
         self.begun = 0
         """The number of transactions that have begun."""
         self.attempts = 0
@@ -132,21 +135,23 @@ class Coordinator:
         """Starts a transaction with one part per shard. In bounded time, `take_output` has its outcome under `ticket`.
 
         Args:
-            is_independent: whether no part needs a vote or a value from another shard. Such parts have `names`.
-            is_tentative: whether it is given up (*declined*) if its first attempt fails, or would wait for a silent
-                shard or a long-held lock. That suits a group commit, in which only some clients may have to wait.
-            replaces: an attempt whose locks it takes over. That attempt's `combine` is running, and will abort it.
-            is_large: whether it is known to be large (`Plan`), although its parts may be short.
+            combine: for a transaction that fetches: runs the request on the shards' values, and returns the effects.
+            is_independent: whether no part needs a vote or a value from another shard.
+            is_tentative: whether it is given up (*declined*) if its first attempt fails, or would wait for a long-held
+                lock or a shard that does not respond. That suits a group commit, in which only some clients have to
+                wait.
+            replaces: an attempt whose locks it takes over. The caller is that attempt's `combine`, and will abort it.
+            is_large: whether its results or its work will be too costly to repeat at every tick.
             since_us: when its time limit began, if it has waited elsewhere; 0: now.
-            author: the session of the one client that it stands for, if there is one (`authors`).
-            is_mixed: whether a group commit is declined once a shard is late, as some clients do not need that shard.
+            author: the session of its client, if it has only one.
+            is_mixed: whether a group commit is declined once a shard answers slowly, as some clients do not need it.
             blocked: the shards at which it will probably wait for a lock. The others are asked after them.
             uses_time: whether its parts show the time, or set deadlines. Then they need its timestamp to run.
-            wants_exposed: whether the shards list its *exposed* keys: those whose pending work waits for a further
-                shard.
+            wants_exposed: whether the shards list its *exposed* keys: those with a pending write that waits for a shard
+                outside this transaction.
             avoids_exposed: whether it is declined if it has exposed keys, because only some of its clients use them.
             set_version: the version of the list of shards from which the parts were chosen, if it may be outdated.
-            authority: the version of users and definitions that admitted it. None for the node's own work: the latest.
+            authority: the version of the users, functions and indexes under which it was admitted; None: the latest.
         """
         plan = Plan(ticket, parts, is_read_only, combine)
         plan.is_independent, plan.is_tentative, plan.is_mixed = is_independent, is_tentative, is_mixed
@@ -166,7 +171,8 @@ class Coordinator:
         self, ticket: Hashable, parts: Mapping[int, Part], home: tuple[int, int], conclude: Conclude, *, is_shared: bool
     ) -> None:
         """Starts a *loan*: other shards lock keys and lend them to `home`, a (shard, epoch) led here, where `conclude`
-        runs the requests. With `is_shared`, for several requests, votes list the keys that wait for further shards."""
+        runs the requests. `is_shared` means several clients' requests. The lenders then list the keys whose pending
+        writes wait for a third shard, so that only the clients of those keys have to wait for it."""
         plan = Plan(ticket, parts, False, None)
         plan.wants_exposed = is_shared
         plan.home, plan.conclude, plan.is_tentative, plan.set_version = home, conclude, True, self.knowledge.set_version
@@ -277,7 +283,8 @@ class Coordinator:
         return self._commit_ts(self._by_id[self.combined])
 
     def notify(self, notices: list[tuple[int, bytes, bytes, int]], shown_us: int = 0) -> None:
-        """Stores the notifications of the commands that a `combine` callback has run, to send them with the commit."""
+        """Stores the keyspace notifications and published messages of a request that has just run on fetched values, to
+        send them with the commit. `shown_us` is the time that a script in it has read from the clock, or 0."""
         attempt = self._by_id[self.combined]
         attempt.notices, attempt.shown_us = notices, shown_us
 
@@ -353,8 +360,9 @@ class Coordinator:
         self.timeouts.note_sent(attempt, self.now_us)
 
     def _renewals(self, attempt: Attempt, shards: Iterable[int], *, is_held: bool) -> list[tuple[int, FromCoordinator]]:
-        """Returns the messages that keep these shards from timing an attempt out: `Renew` for a large one, else a copy
-        of its prepare. `is_held` leaves the copies out, because the original may still be on its way."""
+        """Returns the messages that keep these shards from timing an attempt out. That is a copy of the prepare
+        message, or a short `Renew` if the transaction is costly to repeat. `is_held` leaves the copies out, because the
+        original may still be on its way."""
         if not is_held:
             self._note_sent(attempt)
         if attempt.plan.is_large:
@@ -372,29 +380,7 @@ class Coordinator:
         self._messages.append((shard, self._prepare_for(attempt, shard)))
 
     def _prepare_for(self, attempt: Attempt, shard: int) -> Prepare:
-        plan = attempt.plan
-        return Prepare(
-            attempt.id,
-            self.node,
-            attempt.epochs if plan.home is None else [*attempt.epochs, plan.home],
-            attempt.started_ts,
-            plan.parts[shard],
-            plan.is_read_only,
-            attempt.may_wait_at(shard),
-            0,
-            attempt.replaces,
-            int(attempt.has_answered(shard)),
-            False,
-            plan.set_version,
-            int(attempt.way),
-            attempt.known_ts,
-            plan.is_independent,
-            attempt.is_wide,
-            plan.session,
-            False,
-            plan.wants_exposed,
-            self.knowledge.authority.known if plan.authority is None else plan.authority,
-        )
+        return attempt.prepare_for(shard, self.node, self.knowledge.authority.known)
 
     def _send_locks(self, attempt: Attempt) -> None:
         self._note_sent(attempt)
@@ -503,14 +489,17 @@ class Coordinator:
     # -- the order
 
     def _note_response(self, attempt: Attempt, shard: int) -> None:
-        """Records a shard's response time. If the other shards' prepares were held back for it, sends them now."""
+        """Records a shard's response time. A shard at which the transaction was expected to wait for a lock is asked
+        first, so that the others hold no locks meanwhile. If this is that shard, the others are asked now."""
         if not attempt.plan.conflict_count and shard not in attempt.withheld and attempt.way is not Way.LEND:
             self.liveness.note_response(shard, self.now_us - attempt.started_ts)
         if shard in attempt.asked_first and len(attempt.missing()) > 0:
             self._send_prepares(attempt)
 
     def _queue_everywhere(self, attempt: Attempt) -> None:
-        """Makes all shards queue the transaction, because one could not answer at once. Earlier votes are dropped."""
+        """Falls back to ordering by proposals. An attempt may first try to skip that step, and lock or read at once.
+        One shard could not do so, so all shards now queue the transaction, and the votes that have arrived are
+        dropped."""
         if attempt.way is Way.READ:
             rare_branch("order: a read finds a newer key")
         else:
@@ -546,7 +535,8 @@ class Coordinator:
         """Tells the shards to run and commit an independent transaction, whose parts need no values from each other.
 
         Its vector can be fixed before it runs, because it will see only lower timestamps. It may see the writes of
-        those queued on its keys, so it inherits `further`: the (shard, epoch) pairs outside it on which they depend.
+        transactions that are queued before it on its keys. So its vector also gets `further`: the other shards, each
+        with its epoch, on which those transactions depend.
         """
         plan, ts, proposals = attempt.plan, attempt.ts, attempt.proposals.values()
         vector = join([from_wire(each.vector) for each in proposals if len(each.vector) > 0])
@@ -564,7 +554,8 @@ class Coordinator:
 
     def _would_hold_up(self, attempt: Attempt, seen: Vector, further: list[tuple[int, int]]) -> bool:
         """Whether a group commit should be given up, because pending writes on its keys would make some of its clients
-        wait for a shard that they do not need. `further` is as in `_run`."""
+        wait for a shard that they do not need. `seen` is the vector of those writes. `further` has the shards and
+        epochs on which the transactions queued before it depend."""
         plan = attempt.plan
         if plan.wants_exposed:
             origins = [*further, *self.knowledge.open_part(seen)]
@@ -584,8 +575,9 @@ class Coordinator:
         return is_current and shard not in self.liveness.silent and shard not in self.liveness.late
 
     def _commit(self, attempt: Attempt) -> None:
-        """Commits an attempt for which all shards have voted. It aborts instead if a failover has voided a vote, if a
-        group commit would make clients wait needlessly, or if the callback that computes the effects says so."""
+        """Commits an attempt for which all shards have voted. It aborts instead if a failover has voided a vote, or if
+        the callback that computes the effects says so. A group commit also aborts if some of its clients would have to
+        wait for a shard that only the others need."""
         plan, votes = attempt.plan, attempt.votes
         assert len(votes) == len(plan.parts) and attempt.is_undecided(), "a decision needs all votes, and is made once"
         assert all((vote.shard, vote.epoch) in attempt.epochs for vote in votes.values()), "other epochs do not vote"
@@ -734,8 +726,9 @@ class Coordinator:
             self._resend(attempt)
 
     def _on_held_up(self, attempt: Attempt) -> None:
-        """Retries an attempt that a slow shard or a lock delays. A group commit may be given up instead, because some
-        of its clients may need neither."""
+        """Retries an attempt that a slow shard or a lock delays. A group commit may end without effect instead. Its
+        clients then start again, alone or in new groups, so that those who need neither that shard nor that key can go
+        on."""
         if attempt.plan.is_mixed or (attempt.plan.is_tentative and attempt.withheld):
             finished = self._decline(attempt)
             finished.is_late = True

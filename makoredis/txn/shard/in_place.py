@@ -2,14 +2,15 @@
 
 No lock is needed because nothing else runs between the transaction's start and its end. The caller takes these steps:
 
-1. It asks `is_free` for all keys. If they are not free, it submits the transaction to the participant, which queues it
-   for its locks, or it calls `wait_for_place`.
-2. It runs the commands with `access`.
+1. It asks `is_free` for all keys. If another transaction has locked or reserved one, the caller has to wait its turn,
+   in the lock queue or with `wait_for_place`.
+2. It runs the commands on `access`, the view of the keys that collects their effects.
 3. It calls `commit` for a write, or `gate_of` for a read. The reply leaves when that gate opens, or at once if there is
-   none. If the gate becomes void, the request is retried under the same id, because it may have been committed anyway.
+   none. If this leader rolls the transaction back or steps down, the request is retried under the same id, because the
+   next leader may have committed it.
 
-Reads need the leader's lease, which the caller checks. With synchronous execution, `commit` locks the keys until the
-entry is committed, so other transactions on them have to queue.
+Reads need the leader's lease, which the caller checks. The setting `execution: synchronous` turns speculation off:
+`commit` then locks the keys until the entry is committed.
 """
 
 from collections.abc import Sequence

@@ -32,9 +32,9 @@ PASSES_MAX = 16
 """A transaction that lends or borrows keys waits outside the shard's queue until its keys are free. It lets this many
 later cross-shard transactions overtake it on those keys. Then it has to queue too, so that it does not starve."""
 LOCAL_PLACES_PER_PASS: Final = 16
-"""Towards the limit on overtaking (`PASSES_MAX`), this many queue entries of single-shard requests count as one
-cross-shard transaction. They queue only behind other entries and end with them, but a hot key gets one in every
-turn."""
+"""A transaction that waits for free keys gives up after `PASSES_MAX` others have overtaken it. This many queued
+single-shard requests count as one of those others. They count less because they are brief, but they must count, because
+a hot key gets a new one in every turn."""
 NO_ORIGINS: Final[list[tuple[int, int]]] = []
 
 
@@ -51,10 +51,13 @@ class Place:
     def __init__(
         self, names: list[Name], locks: list[KeyLock], when_due: Callable[[], None], owner: Hashable = None
     ) -> None:
-        """
+        """Makes a transaction's entry for the shard's queue.
+
         Args:
-            names, locks: the keys that the transaction touches, in either form. Names stand for exclusive locks.
+            names: the keys that it touches, each as a database and a name. They count as written.
+            locks: replaces `names` if it is not empty, and says for each key whether it is written.
             when_due: is called when the transaction may run. It has to call `Order.remove`, at once or later.
+            owner: the object that identifies the transaction to the caller.
         """
         self.names = names if len(locks) == 0 else key_names(locks)
         self.areas = [lock for lock in locks if lock.key is None]
@@ -395,8 +398,9 @@ class Passes:
         self._count = 0
 
     def are_too_many(self, names: Sequence[Name]) -> bool:
-        """Counts the transactions that have queued for these keys since the last call. Returns whether so many have
-        overtaken the waiting transaction that it has to stop waiting for free keys."""
+        """Counts the transactions that have queued for these keys since the last call. They overtake a transaction that
+        waits outside the queue to lend or borrow the keys. Returns whether so many have done so that the loan is given
+        up."""
         order = self._order
         if order.arrival_count > self._last_number:
             later = [place for place in order.places_on(names) if place.number > self._last_number]

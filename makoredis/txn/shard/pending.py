@@ -3,14 +3,14 @@
 Such a transaction is *pending*. It becomes *final* when its entry is committed and its vector is satisfied, and *void*
 when a failover has lost something in its vector (docs/internals/protocol.md). Invariants:
 
-* `items` is in execution order, which is log order. Undoing them from the last to the first leaves only transactions
-  that are final and that this node's snapshot shows.
-* `writers[(db, key)]` is the last transaction not yet final that wrote a key, after `_note_rest`.
+* `items` is in execution order, which is log order. Undoing them from the last to the first leaves the state that this
+  node's replica would have as a follower, with only final transactions.
+* `writers[(db, key)]` is the last pending transaction that wrote a key. `_note_rest` fills it in when it is needed.
 * `readers[(db, key)]` are those that read it and wait for other shards. A writer of the key depends on them too.
-  Otherwise its reply could leave before one of them has its place on another shard, and a request that follows that
+  Otherwise its reply could leave before one of them has been ordered on another shard, and a request that follows that
   reply could be ordered ahead of it there (*timestamp inversion*; NCC, OSDI '23).
-* A transaction's vector includes the open dependencies of all transactions that it saw. So a transaction that saw a
-  void one is void too, and the later ones that are not void can be applied again unchanged.
+* A transaction's vector includes the unsatisfied dependencies of all transactions that it saw. So a transaction that
+  saw a void one is void too, and the later ones that are not void can be applied again unchanged.
 * For the same reason a final transaction commutes with the pending ones before it, so it may leave `items` first.
 """
 
@@ -94,11 +94,13 @@ class PendingList:
         self.handovers: list[PendingTransaction] = []
         """The pending transactions that have moved slots between shards."""
         self.kept_ts = kept_ts
-        """Final transactions up to this timestamp, which is normally that of the node's snapshot, are never rolled
-        back. Those up to it that are still undecided are called *stragglers*."""
+        """The timestamp up to which final transactions have dropped their inverse effects. Newer ones keep them: a
+        follower shows all its shards as of one timestamp, so a leader that steps down has to undo what lies above it,
+        and applies that again later. A transaction up to this timestamp that is still pending is called a
+        *straggler*."""
         self.stuck: set[tuple[int, int]] = set()
-        """The shards and epochs that are probably down: transactions have waited for them so long that the node's
-        snapshot has gone on without these transactions."""
+        """The shards, each with its epoch, that are probably down: transactions have waited for their watermarks so
+        long that this node's replicas have stopped waiting and applied later ones."""
         self.executed = 0
         """The number of client requests that have been executed since this leadership began."""
         self.last_position = 0
@@ -192,9 +194,9 @@ class PendingList:
         return bool(self._bound)
 
     def seen_on(self, names: Sequence[tuple[int, bytes]], *, is_write: bool = False) -> list[PendingTransaction]:
-        """Returns the pending transactions that a request on these keys depends on: the last writer of each key and,
-        for a write, the keys' `readers`. Of those that wait only for this shard's log, only the last is returned,
-        because the log commits in order."""
+        """Returns the pending transactions that a request on these keys depends on. Those are the last writer of each
+        key and, for a write, the cross-shard transactions that have read the keys. Of those that wait only for this
+        shard's log, only the last is returned, because the log commits in order."""
         if not self._plain and not self._bound:
             return []
         self._note_rest()
@@ -273,10 +275,11 @@ class PendingList:
         return None
 
     def settle(self, knowledge: Knowledge, chosen_index: int) -> list[PendingTransaction]:
-        """Marks the transactions that have become final, and returns them in order. Call `void` first.
+        """Marks the transactions that have become final, and returns them in order. Call `void` first. `chosen_index`
+        is the log's commit index.
 
-        Up to the lowest watermark of all shards, every transaction is decided, and the void ones are gone. So that
-        watermark counts too: a restarted node may know it from its checkpoint, without knowing each shard's own.
+        A committed transaction is final if its vector is satisfied, or if the lowest watermark of all shards has passed
+        it. A restarted node may know that lowest watermark from its checkpoint, without knowing each shard's own.
         """
         done: list[PendingTransaction] = []
         plain = self._plain
@@ -308,7 +311,8 @@ class PendingList:
     def keep(self, ts: int) -> None:
         """Drops the inverse effects of the final transactions up to `ts`, because they will never be rolled back.
 
-        After a start, `ts` may be below the initial `kept_ts`, because another shard of the node may lack its log.
+        A `ts` below an earlier one changes nothing. That happens after a start, while another shard of the node catches
+        up.
         """
         self.kept_ts = max(self.kept_ts, ts)
         self._trim()
@@ -359,8 +363,9 @@ class PendingList:
                 del self.readers[read]
 
     def chosen_above_snapshot(self, chosen_index: int) -> list[tuple[int, TransactionRecord]]:
-        """Returns the committed transactions that are newer than the node's snapshot or not final yet, each with its
-        log index. A checkpoint's data lacks them, so it has to list them beside the data."""
+        """Returns the committed transactions that a checkpoint's data lacks, each with its log index, so that the
+        checkpoint can list them. They are those that are not final yet, and those that are newer than the timestamp
+        which the node's replicas have in common."""
         return [
             (item.index, item.record)
             for item in self.items
@@ -417,8 +422,9 @@ class PendingList:
                     continue
 
     def _apply(self, effects: list[Effect]) -> list[Undo]:
-        """Applies logged effects, and returns their inverses. The effects were not computed on this keyspace, so one
-        may not fit its key, which is then marked as damaged."""
+        """Applies logged effects, and returns their inverses. Another leader computed them, so one can fail here, as
+        when a list operation meets a string. Its key is then marked as damaged, and commands on that key get an
+        error."""
         undo: list[Undo] = []
         for effect in effects:
             try:

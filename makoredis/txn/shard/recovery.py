@@ -3,10 +3,10 @@
 Other shards may depend on work that the previous leadership, or *epoch*, has lost. So the new leader has to establish
 where that epoch ended, in a way that no later leader can contradict:
 
-1. It waits until the first, empty entry of its own term is committed. Its replica has then taken in the whole log.
-2. It takes over the committed transactions above the node's snapshot. The epoch ends in the log decide which of them
-   are void. It applies the rest as pending, because their dependencies may still break.
-3. It proposes the first entry of its epoch, which closes the earlier epochs at the `closed_ts` of the entry before it.
+1. It waits until Raft's empty entry for its term is committed. Its replica has then taken in the whole log.
+2. It takes over the committed transactions that it had not applied as a follower. The epoch ends in the log decide
+   which of them are void. It applies the rest as pending, because another shard's failover may still void them.
+3. It proposes a second entry, which opens its epoch. That ends the earlier epochs at the last watermark in the log.
 4. Once that entry is committed, every later leader has it too. Only then does it announce the end, and serve.
 """
 
@@ -35,8 +35,10 @@ def recover(
 
     Args:
         replica: the shard's replica, which has taken in the whole log. It belongs to the leader until that steps down.
-        wall_us: the leader's wall clock, by now past everything its predecessors can have promised: an election
-            takes longer than two clocks can differ.
+        program: executes the commands of the shard's transactions.
+        wall_us: the leader's wall clock. It is above every timestamp that earlier leaders can have announced, because
+            an election takes longer than two clocks can differ.
+        machine: the leader's class, which tests replace.
     """
     if not replica.is_whole:
         # All up to `rows_ts` was chosen when the rows were written, and the log of a new leader has all that is chosen.

@@ -6,13 +6,13 @@ such an end a *fact*. This knowledge only grows, so a node that lags makes repli
 
 Invariants:
 
-* A shard's watermark belongs to an epoch and is never relabelled as another epoch's: that epoch may have lost it.
+* A watermark counts only for the epoch that announced it. An earlier epoch may have lost transactions below it.
 * `(epoch, watermark)` of a shard never decreases, and neither does `W`.
-* `W` stands still while a newer shard set is known to exist, because it may lack a shard (docs/adr/0083).
+* `W` stands still while this node's list of shards is outdated, because that list may lack a shard (docs/adr/0083).
 * A closed epoch has one final timestamp, for ever: it is announced only after a majority has the entry that says so.
 
-The last `FACTS_MAX` epoch ends of a shard are always kept. An earlier one is kept until `W` and this node's replicas
-have passed the next end by `FACTS_KEEP_US`. A replica that lags behind its peers finds the forgotten ones in its log.
+The last `FACTS_MAX` epoch ends of a shard are always kept. An earlier one is dropped when `W` and this node's replicas
+are `FACTS_KEEP_US` beyond the end of the following epoch. A replica that lags finds the dropped ones in its log.
 """
 
 from collections.abc import Iterable, Sequence
@@ -39,21 +39,24 @@ class Knowledge:
     def __init__(self, shards: Sequence[int], authority: Authority | None = None) -> None:
         self.shards = tuple(shards)
         self.authority = Authority() if authority is None else authority
-        """Tracks the version of the users, functions and other definitions below which each shard refuses requests, so
-        that a deleted user cannot write. All consensus groups of a node share this object."""
+        """Tracks, for each shard, the oldest version of the users, functions and indexes that a request may have been
+        admitted under. The shard refuses older requests, so a deleted user cannot write through a node that lags. All
+        consensus groups of a node share this object."""
         self.watermarks: dict[int, tuple[int, int]] = {}
         """By shard, its latest known epoch and that epoch's watermark."""
         self.closed: dict[int, list[ClosedEpochs]] = {}
-        """By shard, the timestamps at which its past epochs ended. The records cover separate ranges of epochs, and
-        have no particular order."""
+        """By shard, the timestamps at which its past epochs ended. One record may cover several consecutive epochs that
+        ended at the same timestamp, as after failed elections. The records do not overlap, and have no particular
+        order."""
         self._last_closed: dict[int, int] = {}
         """By shard, the latest epoch that is known to have ended. Nearly every dependency is on a later one."""
         self.may_lack_ends = False
         """Whether a shard has had so many epochs that its leader's announcements may leave out where the oldest
         ended."""
         self.proven: Vector = {}
-        """By shard and epoch, a timestamp that a checkpoint or a log has shown to be durable. It satisfies vectors as a
-        watermark does, but does not raise the global watermark."""
+        """By shard and epoch, a timestamp that a checkpoint or a log has shown to be durable. It satisfies vectors as
+        an announced watermark does. It does not count for the lowest watermark of all shards, up to which followers
+        apply."""
         self.version = 0
         """A counter that rises whenever this knowledge grows, so that callers can skip a check if it has not."""
         self.facts_version = 0
@@ -145,8 +148,8 @@ class Knowledge:
         return {origin: ts for origin, ts in vector.items() if self._find(*origin) is None}
 
     def still_needed(self, facts: Iterable[ClosedEpochs]) -> list[ClosedEpochs]:
-        """Returns those of these records of where epochs ended that must be kept, because an undecided transaction may
-        still depend on such an epoch."""
+        """Returns those of these records of where epochs ended that must be kept. A transaction that is not yet known
+        to be final or void may still depend on such an epoch."""
         by_shard: dict[int, list[ClosedEpochs]] = {}
         for fact in sorted(facts, key=_first):
             by_shard.setdefault(fact.shard, []).append(fact)
@@ -160,7 +163,8 @@ class Knowledge:
         ]
 
     def forget(self) -> None:
-        """Drops the records of where epochs ended that are too old for any undecided transaction to need them."""
+        """Drops the records of where epochs ended that no pending transaction can need any more: all but a shard's last
+        `FACTS_MAX`, once they are `FACTS_KEEP_US` old."""
         for shard, facts in self.closed.items():
             if len(facts) > FACTS_MAX:
                 self.closed[shard] = self.still_needed(facts)

@@ -4,11 +4,12 @@ The transaction waits at a *place* in the shard's queue (`order`). An *independe
 stay in one shard, needs no vote: each shard runs its part once, at its place, and logs it. So nothing may refuse it
 after the proposal, and its vector is fixed before anybody knows what it will see. Hence:
 
-* What could make this shard vote no is found before the proposal, which then says `must_lock`.
-* A slot migration does not pass an independent transaction on its keys that has been proposed without `must_lock`.
-* The proposal names the shards on which the keys depend. If the transaction finds another dependency at its place, it
-  waits until that one is decided. All that it waits for has a lower timestamp, so there is no cycle.
-* If it can never run, the transaction is in doubt, and the end of the epoch voids it everywhere.
+* A reason to refuse, such as a full disk, is found before the proposal. The proposal then says `must_lock`, and the
+  transaction locks its keys and takes votes after all.
+* A slot migration does not overtake an independent transaction on its keys that was proposed without `must_lock`.
+* The proposal names the shards on which the keys depend. If the transaction finds another pending write at its place,
+  it waits until that is final or void. All that it waits for has a lower timestamp, so there is no cycle.
+* If it can never run, this leader's watermark stays below it. So when the leadership ends, it is void everywhere.
 """
 
 from functools import partial
@@ -33,8 +34,8 @@ class Ordering:
         self.voting = voting
         self.results = results
         self._waiting: list[Undecided] = []
-        """The transactions that have reached the front of the queue but wait until pending work on their keys is
-        decided (`Undecided.is_waiting`), and perhaps some that have ended."""
+        """The transactions at the front of the queue that have found a pending write on their keys which their vector
+        does not cover. They wait until that write is final or void. The list may also have some that have ended."""
 
     # -- proposals
 
@@ -219,8 +220,8 @@ class Ordering:
         self._waiting.append(transaction)
 
     def wake_waiting(self) -> None:
-        """Tries the queued transactions again that wait until pending work on their keys is decided. Call it after new
-        entries were committed or watermarks heard."""
+        """Tries the queued transactions again that wait for a pending write on their keys to become final or void. Call
+        it after new entries were committed or watermarks heard."""
         if len(self._waiting) == 0:
             return
         waiting, self._waiting = self._waiting, []
