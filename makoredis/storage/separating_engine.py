@@ -196,7 +196,9 @@ class SeparatingEngine(LevelDbEngine):
 
     def _write_separated(self, batches: list[Batch], sync: bool) -> None:
         """Appends the long values of all batches, with one sync for each file, and then writes the rows."""
-        lists = [each.ops for each in batches if isinstance(each, _Unmade)]  # they are copies
+        # Only copies get pointers. After a failure the same batches are written again, and a pointer needs its note.
+        batches = [_Unmade(list(each.ops)) if isinstance(each, _Unmade) else each for each in batches]
+        lists = [each.ops for each in batches if isinstance(each, _Unmade)]
         notes: Ops = []
         try:
             for appender, is_log in ((self._of_log, True), (self._of_state, False)):

@@ -288,6 +288,26 @@ def test_a_full_disk_writes_no_row_and_returns_the_space(engine, path, monkeypat
     assert content(engine) == rows | dict([row(b"p1")])
 
 
+@pytest.mark.parametrize("failing", ["journal", "second file"])
+def test_a_batch_that_met_a_full_disk_is_whole_when_it_is_written_again(engine, path, monkeypatch, failing):
+    """The disk thread keeps its batches, and gives them to the engine that it opens next."""
+    ops = [row(b"l", size=LOG_BYTES_MIN), row(b"p")]
+    batch = engine.batch(ops)
+
+    def run_out_of_space(*what, **how):
+        raise DiskFull("the disk is full")
+
+    with monkeypatch.context() as patch, pytest.raises(DiskFull):
+        target = (LevelDbEngine, "_write") if failing == "journal" else (engine._of_state, "append")
+        patch.setattr(*target, run_out_of_space)
+        engine.write([batch], sync=True)
+    engine.close()
+    with closing(opened(path)) as reopened:
+        reopened.write([batch], sync=True)
+        reopened._collector.make_round()
+        assert content(reopened) == dict(ops)
+
+
 def test_without_space_for_moves_dead_files_still_go(engine, path, monkeypatch):
     rows = fill(engine, 2 * IN_FILE)
     (first, second), sync, full = files(path), os.fdatasync, refuse(errno.ENOSPC)
