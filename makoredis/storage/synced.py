@@ -10,7 +10,8 @@ must be at least as new as this file says.
 * Two slots are written in turn, so that a write cut short leaves the other.
 * Behind them are copies of the latest synced writes, the small ones. So a log whose last record is cut off or taken
   for torn loses nothing: the store writes again what it lacks. More than that is refused. Writes without a sync have no
-  copies: a power cut may take them, and their numbers are given again.
+  copies: a power cut may take them, and their numbers are given again. Nor have the writes of `value_collector.py`: a
+  store that has lost one of those after its sync lacks a value file, and is refused.
 
 Removing the file by hand is the way to accept a loss that was refused.
 """
