@@ -154,8 +154,8 @@ class SeparatingEngine(LevelDbEngine):
         self._viewed[token] = self._files.last_number
         return _View(rows, self._read, release)
 
-    def is_viewed(self, file: ValueFile) -> bool:
-        return file.number <= max(list(self._viewed.values()), default=0)
+    def views_of(self, file: ValueFile) -> set[object]:
+        return {token for token, last_number in self._viewed.copy().items() if file.number <= last_number}
 
     def approximate_size(self, start: bytes, stop: bytes) -> int:
         has_files = not self._is_closing and _may_have_pointers(start, stop)

@@ -37,8 +37,8 @@ class Owner(Protocol):
     def stored(self, key: bytes) -> bytes | None:
         """Returns a row as LevelDB has it, which may be a pointer."""
 
-    def is_viewed(self, file: ValueFile) -> bool:
-        """Returns whether an open view may have pointers to a file."""
+    def views_of(self, file: ValueFile) -> set[object]:
+        """Returns a token for each open view that began after a file was created."""
 
     def repoint(self, old: list[Note], pointers: Rows, notes: Ops) -> None:
         """Writes the notes, and the new pointers of those old values that are still live."""
@@ -110,28 +110,31 @@ class Collector:
                 file = queue.popleft()
                 if not self._visit(file, share):
                     queue.append(file)
-                    kept_max -= not self._rows.is_viewed(file)
+                    kept_max -= file.last_views is None
 
     def _visit(self, file: ValueFile, share: float) -> bool:
-        """Deletes a file, unless a share of it is live. Returns whether it is gone."""
-        rows = self._rows
-        with rows.kept_open() as is_open, suppress(StorageError):
-            if not is_open or rows.is_viewed(file):
-                return False
-            notes, live, live_bytes = list(notes_in(rows, file.number)), list[Note](), 0
-            for note in notes:
-                if note.is_named_by(rows.stored(note.key)):
-                    live.append(note)
-                    live_bytes += note.length
-                    if live_bytes >= share * file.size:
-                        return False
-            self._move(live)
-            rows.forget([(NOTE_TABLE + note.place, None) for note in notes])
-            file.size, file.ranges = 0, {}
-            if not rows.is_viewed(file):
+        """Deletes a file, unless a share of it is live or a view still needs it. Returns whether it is gone."""
+        with self._rows.kept_open() as is_open, suppress(StorageError):
+            if is_open and file.last_views is None:
+                self._empty(file, share)
+            if is_open and file.last_views is not None and not file.last_views & self._rows.views_of(file):
                 self._files.delete(file)
                 return True
         return False
+
+    def _empty(self, file: ValueFile, share: float) -> None:
+        """Moves a file's live values and deletes its notes, unless a share of it is live."""
+        rows = self._rows
+        notes, live, live_bytes = list(notes_in(rows, file.number)), list[Note](), 0
+        for note in notes:
+            if note.is_named_by(rows.stored(note.key)):
+                live.append(note)
+                live_bytes += note.length
+                if live_bytes >= share * file.size:
+                    return
+        self._move(live)
+        rows.forget([(NOTE_TABLE + note.place, None) for note in notes])
+        file.size, file.ranges, file.last_views = 0, {}, rows.views_of(file)
 
     def _move(self, live: list[Note]) -> None:
         notes, values, size = list[Note](), Rows(), 0

@@ -115,6 +115,8 @@ class ValueFile:
         """Whether it ends with a log entry. Entries die in order, and soon."""
         self.ranges: dict[bytes, tuple[bytes, int]] = {}
         """For each table, shard and generation: its first key here, and the bytes of its values, live or not."""
+        self.last_views: set[object] | None = None
+        """The views that were open when its last pointer was replaced, which alone can still read it; None before."""
 
     def add(self, note: Note) -> None:
         prefix = note.key[:_RANGE_BYTES]

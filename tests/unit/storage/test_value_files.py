@@ -239,6 +239,21 @@ def test_a_view_keeps_only_the_files_of_its_moment(engine, path):
     assert not files(path)
 
 
+@pytest.mark.parametrize("live_count", [0, 1])
+def test_views_that_overlap_do_not_keep_a_file_for_ever(engine, path, live_count):
+    rows = fill(engine, IN_FILE)
+    (old,), first = files(path), engine.snapshot()
+    left = delete(engine, rows, list(rows)[live_count:])
+    engine._collector.make_round()
+    second = engine.snapshot()
+    engine._collector.make_round()
+    assert content(first) == rows
+    first.close()
+    engine._collector.make_round()
+    assert not old.exists() and content(second) == content(engine) == left
+    second.close()
+
+
 def test_a_view_that_begins_during_a_move_keeps_the_file(engine, path, monkeypatch):
     rows = fill(engine, IN_FILE)
     rows, repoint, views = delete(engine, rows, list(rows)[1:]), engine.repoint, []
