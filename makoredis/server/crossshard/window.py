@@ -2,7 +2,8 @@
 
 * At most `IN_FLIGHT_MAX` transactions are in flight. The others wait in order of arrival, and no timer concerns them.
 * A transaction that needs a *stalled* shard, one that is silent or late, does not count. Nor does one that has seen
-  pending work of such a shard, and waits for its watermark. So a failed shard cannot use up the window.
+  pending work of such a shard, and waits for its watermark, or one that a healthy shard has refused, as for such work
+  on its keys. So a failed shard cannot use up the window.
 * One transaction at a time probes a stalled shard. Further ones are held, and return to the front of the queue when
   the shard responds or the probe ends.
 """
@@ -65,7 +66,8 @@ class Window:
         if len(coordinator) < IN_FLIGHT_MAX or not liveness.has_stalled():
             return len(coordinator) < IN_FLIGHT_MAX
         if coordinator.attempts >= self._attempts_max:
-            count = sum([len(liveness.stalled_among(each.needed_shards())) == 0 for each in coordinator.in_flight()])
+            counted = [each for each in coordinator.in_flight() if not each.plan.was_refused]
+            count = sum([len(liveness.stalled_among(each.needed_shards())) == 0 for each in counted])
             self._attempts_max = coordinator.attempts + IN_FLIGHT_MAX - count
         return coordinator.attempts < self._attempts_max
 

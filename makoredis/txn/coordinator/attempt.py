@@ -101,6 +101,8 @@ class Plan:
         """Whether its responses should take no longer than the usual ones."""
         self.conflict_count = 0
         """How often a shard has refused an attempt for a lock."""
+        self.was_refused = False
+        """Whether a shard has declined an attempt for now, as it does for keys that wait for a failed shard."""
         self.home: tuple[int, int] | None = None
         """Of a loan: the shard and epoch that decides it. The parts are the lenders'."""
         self.conclude: Conclude | None = None

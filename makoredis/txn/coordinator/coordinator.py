@@ -33,7 +33,14 @@ from makoredis.base.record import wire_encode
 from makoredis.data.effects import Effect
 from makoredis.txn.coordinator.attempt import Attempt, Combine, Conclude, Finished, Phase, Plan, Verdict
 from makoredis.txn.coordinator.liveness import Liveness
-from makoredis.txn.coordinator.timeouts import GIVE_UP_AFTER_US, LOAN_CONFLICTS_MAX, NEVER_US, RETRY_AFTER_US, Timeouts
+from makoredis.txn.coordinator.timeouts import (
+    GIVE_UP_AFTER_US,
+    LOAN_CONFLICTS_MAX,
+    NEVER_US,
+    RETRY_AFTER_US,
+    Timeouts,
+    in_turn,
+)
 from makoredis.txn.coordinator.ways import Ways
 from makoredis.txn.messages import (
     Abort,
@@ -204,7 +211,7 @@ class Coordinator:
         """Resends, retries and times out attempts. `pause_us`, a stall of this node, is not held against any shard."""
         self.now_us = now_us
         self.liveness.forgive_pause(self._by_id.values(), now_us, pause_us)
-        for attempt in list(self._by_id.values()):
+        for attempt in in_turn(self._by_id.values(), now_us):
             self._on_time(attempt)
 
     def settle(self) -> None:
@@ -450,6 +457,7 @@ class Coordinator:
         elif refusal.reason == Refusal.CONFLICT:
             self._on_conflict(attempt, refusal.shard)
         else:
+            attempt.plan.was_refused = True
             self._pause(attempt)
 
     def _on_conflict(self, attempt: Attempt, shard: int) -> None:

@@ -3,9 +3,10 @@
 No time depends on a transaction's size or on an earlier run. A node that shows progress is waited for.
 """
 
+from collections.abc import Iterable
 from typing import Final
 
-from makoredis.txn.coordinator.attempt import Attempt, Plan
+from makoredis.txn.coordinator.attempt import Attempt, Phase, Plan
 from makoredis.txn.timing import LARGE_BYTES, QUIET_TICKS
 
 RESEND_AFTER_US: Final = 50_000
@@ -26,6 +27,20 @@ LOAN_CONFLICTS_MAX: Final = 8
 """So often a loan of several lenders starts again because one of them could not wait."""
 RETRY_AFTER_US: Final = 5_000
 """Pause before an attempt at a shard that is without leader, or in another epoch."""
+RETRIES_MAX: Final = 256
+"""A tick retries at most this many paused attempts, so more waiting clients cause no more work."""
+
+
+def in_turn(attempts: Iterable[Attempt], now_us: int) -> list[Attempt]:
+    """Returns the attempts that a tick looks at, given all in the order of their start. Paused ones take turns."""
+    found: list[Attempt] = []
+    paused_count = 0
+    for attempt in attempts:
+        is_paused = attempt.phase is Phase.PAUSING and now_us < attempt.plan.give_up_us
+        paused_count += 1 if is_paused else 0
+        if not is_paused or paused_count <= RETRIES_MAX:
+            found.append(attempt)
+    return found
 
 
 class Timeouts:

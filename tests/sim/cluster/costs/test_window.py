@@ -81,6 +81,28 @@ def test_transactions_that_depend_on_a_lost_shard_are_not_counted_for_each_other
     assert len(world.node(1).node.shards.coordinator) >= count and looks.call_count < 50 * count
 
 
+def test_transactions_that_are_refused_for_a_lost_shard_take_turns_outside_the_window():
+    world, count = SpreadWorld(replication_factor=1), 2 * window.IN_FLIGHT_MAX + 10
+    world.node(3).rows.delay_us = 3600_000 * MS
+    world.send(1, ["MSET", "a", "1", *[w for n in range(count) for w in (f"{{b}}{n}", "1")]])
+    world.run(20)
+    world.node(3).crash()
+    world.until(lambda: any(each.pending.stuck for each in map(world.participant, (1, 2))))
+    clients = [world.send(1, "CLIENT NO-TOUCH ON", f"MSET {{b}}{n} 2 {{c}}{n} 2") for n in range(count)]
+    world.run(300)
+    other = world.send(1, "MSET {b}x 1 {c}x 1")
+    world.run(100)
+    assert replies(other) == ["OK"]
+    coordinator, tick_ms = world.node(1).node.shards.coordinator, int(1000 * world.node(1).settings.tick_seconds)
+    ids, before = {each.id for each in coordinator.in_flight() if each.plan.was_refused}, coordinator.attempts
+    world.run(4 * tick_ms)
+    assert coordinator.attempts - before <= 5 * window.IN_FLIGHT_MAX, "more clients cause no more retries"
+    assert len(ids) >= count and ids.isdisjoint(each.id for each in coordinator.in_flight()), "each is retried"
+    world.node(3).rows.delay_us = 0
+    world.node(3).start()
+    world.until(lambda: all(replies(each) == ["OK", "OK"] for each in clients))
+
+
 def test_a_script_that_follows_two_references_copies_no_shard():
     world = World(size=5, shards=3, replication_factor=3, labels=in_turn(5, zone="abcde"))
     world.run(2000)
