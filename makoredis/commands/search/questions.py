@@ -12,6 +12,7 @@ from makoredis.commands.registry import command
 from makoredis.data.access import REPLY_BYTES_CEILING, Access
 from makoredis.search.catalog import find_definition
 from makoredis.search.definition import Definition
+from makoredis.search.query.grammar import TOO_DEEP
 from resp.replies import Reply
 
 
@@ -52,6 +53,7 @@ def question(name: str, summary: str, find: Find, show: Show, found: Any) -> Non
     Args:
         found: the type that `find` returns.
     """
+    find, show = _refusing_depth(find), _refusing_depth(show)
     QUESTIONS[name] = Question(find, show, found, wire_decoder(found))
 
     @command(name, summary)
@@ -62,6 +64,22 @@ def question(name: str, summary: str, find: Find, show: Show, found: Any) -> Non
             reply: Reply = access.look_at_shards(0, [name.encode(), index, *words], definition)
             return reply
         return show(definition, words, [find(access, definition, words)], asker_of(access))
+
+
+def _refusing_depth[*Arguments, Result](step: Callable[[*Arguments], Result]) -> Callable[[*Arguments], Result]:
+    """Gives the parser's error for a query whose tree is too deep to walk.
+
+    Operators that alternate deepen the tree without nesting in the text. The parser has no limit for that, because the
+    depth that can be answered depends on the command and its options.
+    """
+
+    def run(*arguments: *Arguments) -> Result:
+        try:
+            return step(*arguments)
+        except RecursionError:
+            raise ClientError(TOO_DEEP) from None
+
+    return run
 
 
 def index_asked(name: str, catalog: Mapping[bytes, bytes], index: bytes) -> Definition:

@@ -98,16 +98,25 @@ class Grammar2(Grammar):
 
         Where attributes are asked for something, unions are Redis's: in `one|two|three @name:four` there has to be a
         four, but not in `one|two @name:three`; and texts behind attributes are a union of their own.
+        Those unions nest without a limit, so a list is their stack: compiled code would overflow the real one.
         """
         strength, is_first = self.strengths["|"], True
-        while self.token.kind == "|":
-            self.take()
-            questions = self.questions
-            right = self.expression(strength if is_first or not is_text else self.strengths["field"])
-            while not is_first and not is_text and self.token.kind == "|" and self.questions == questions:
-                right = self.continued(self.alternative(right, is_text=True), strength, questions)
-            left = self.joined(left, right, is_union=True)
-            is_text, is_first = is_text and self.questions == questions, False
+        outer: list[tuple[Draft | None, int]] = []
+        while self.token.kind == "|" or len(outer) > 0:
+            if self.token.kind == "|":
+                self.take()
+                questions = self.questions
+                right = self.expression(strength if is_first or not is_text else self.strengths["field"])
+            else:
+                inner = left
+                left, questions = outer.pop()
+                right, is_text, is_first = self.continued(inner, strength, questions), False, False
+            if not is_first and not is_text and self.token.kind == "|" and self.questions == questions:
+                outer.append((left, questions))
+                left, is_text, is_first = right, True, True
+            else:
+                left = self.joined(left, right, is_union=True)
+                is_text, is_first = is_text and self.questions == questions, False
         return left
 
     # -- parameters

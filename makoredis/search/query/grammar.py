@@ -35,6 +35,7 @@ from makoredis.search.query.tokens import ESCAPABLE, Token, tokenize
 from makoredis.search.words import lower_case, stop_words_of
 from resp.numbers import strtod
 
+TOO_DEEP: Final = "Parser stack overflow. Try moving nested parentheses more to the left"
 _DEPTH_MAX: Final = 200
 """So deep expressions may be within each other."""
 _ESCAPE: Final = re.compile(rf"\\({ESCAPABLE})")
@@ -175,7 +176,7 @@ class Grammar:
         """Reads operands, as long as what comes is stronger. Raises: ClientError."""
         self._depth += 1
         if self._depth > _DEPTH_MAX:
-            raise ClientError("Parser stack overflow. Try moving nested parentheses more to the left")
+            raise ClientError(TOO_DEEP)
         read = self.operands.get(self.token.kind)
         if read is None:
             raise self.misplaced()
