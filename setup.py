@@ -69,7 +69,8 @@ HOT = {
     "stats/slow_commands net/acceptor net/reactor notify/feed notify/source notify/stream scripts/scripting "
     "notify/pubsub notify/interests users/arguments users/selector users/user acl/unnamed memory/clients "
     "info/census info/client_info info/cluster info/sections info/section_text info/shards info/node_state "
-    "acl/control settings/admission commands/transactions lookup/reach state/topology memory/victims",
+    "acl/control settings/admission commands/transactions lookup/reach state/topology memory/victims "
+    "state/reply_limit",
     "makoredis/server/execute": "bounds definitions handlers leader loop performing snapshot_reads values waiters "
     "watching wire looks locality",
     "makoredis/server/request": "* delays/* -metadata",
