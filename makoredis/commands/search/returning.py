@@ -5,7 +5,7 @@ does.
 """
 
 from collections.abc import Callable
-from typing import Final
+from typing import Any, Final
 
 from makoredis.commands.json.path import parse_query
 from makoredis.commands.search.request import Request
@@ -75,7 +75,8 @@ def _hash_reader(definition: Definition, request: Request) -> FieldsOf:
 
 def _all_fields(key: bytes, value: Value) -> Fields:
     assert isinstance(value, Hash)
-    return dict[bytes, bytes | None](value.fields)
+    fields: Any = value.fields
+    return dict(fields)
 
 
 # -- JSON documents

@@ -78,6 +78,7 @@ class _Reader:
         self._index = matching.index
         self._request = request
         self._node = node
+        self._sort_name = request.sort_by if request.returned is None else None
         self._payload_of = payload_reader(self._access, matching.index.definition)
         self.yardstick = yardstick_of(request, self._payload_of)
         self._distance = matching.distances.get(distance_name(node)) if isinstance(node, Nearest) else None
@@ -97,33 +98,37 @@ class _Reader:
         highlight = highlighter(index, self._node, request) if request.is_highlighted and request.has_content else None
         hits: list[Hit] = []
         keys: list[bytes] = index.keys
-        size = 0
+        has_content, has_payloads, explains = request.has_content, request.has_payloads, request.has_explanations
+        size, begin, end = 0, request.offset - skipped, request.offset + request.count - skipped
         for place, score in zip(ranking.places[skipped:].tolist(), ranking.scores[skipped:].tolist()):
             key, sort_key = keys[place], ranking.sort_key_of(place)
-            fields = self._fields(key, place, sort_key, fields_of) if request.has_content else {}
-            if not request.offset < skipped + len(hits) < request.offset + request.count:
+            fields = self._fields(key, place, sort_key, fields_of) if has_content else {}
+            if not begin < len(hits) < end:
                 size = 0
             for content in fields.values():
                 size += 0 if content is None else len(content)
             self._check_reply(size)
             if highlight is not None:
                 highlight(fields, index.languages[place])
-            payload = self._payload_of(key) if request.has_payloads else b""
-            explanation = self._explain(place) if request.has_explanations else None
+            payload = self._payload_of(key) if has_payloads else b""
+            explanation = self._explain(place) if explains else None
             distance = 0.0 if self._distance is None else float(self._distance[place])
             hits.append(Hit(key, score, sort_key, list(fields.items()), payload, explanation, distance))
         return hits
 
     def _fields(self, key: bytes, place: int, sort_key: SortKey, fields_of: FieldsOf) -> Fields:
         """Those of the value, and what is known beside it."""
-        request = self._request
+        request, sort_name = self._request, self._sort_name
         fields: Fields = {}
-        if sort_key is not None and request.sort_by is not None and request.returned is None:
-            fields[request.sort_by] = number_text(sort_key) if isinstance(sort_key, float) else sort_key
+        if sort_key is not None and sort_name is not None:
+            fields[sort_name] = number_text(sort_key) if isinstance(sort_key, float) else sort_key
         value = self._access.peek(key)
         assert value is not None
         shown = fields_of(key, self._access.unexpired(value) if isinstance(value, Hash) else value)
-        fields = fields | shown if fields else shown
+        if len(fields) > 0:
+            fields.update(shown)
+        else:
+            fields = shown
         for name, by_place in self._distances:
             distance = float(by_place[place])
             if not math.isnan(distance):
@@ -153,9 +158,14 @@ def show(definition: Definition, words: Sequence[bytes], found: list[Hits], aske
     begin = request.offset - found[0].skipped
     hits = hits[begin : begin + request.count]
     names = _names(request, found[0].distances, hits)
+    columns = _columns(request, hits, names)
     if asker.protocol == 2:
-        return [total, *[value for hit in hits for _, value in _pairs(request, hit, names)]]
-    results = [Map([*_pairs(request, hit, names), (_VALUES, [])]) for hit in hits]
+        reply: list[Reply] = [total]
+        for at in range(len(hits)):
+            for _, values in columns:
+                reply.append(values[at])
+        return reply
+    results = [Map([*[(name, values[at]) for name, values in columns], (_VALUES, [])]) for at in range(len(hits))]
     return Map([
         (Simple("attributes"), []),
         (Simple("format"), Simple("EXPAND" if request.is_expanded else "STRING")),
@@ -195,24 +205,29 @@ def _names(request: Request, distances: Iterable[bytes], hits: Iterable[Hit]) ->
     return {name: place for place, name in enumerate(names)}
 
 
-def _pairs(request: Request, hit: Hit, names: dict[bytes, int]) -> list[tuple[Simple, Reply]]:
-    """What is shown of a document."""
-    pairs: list[tuple[Simple, Reply]] = [(_ID, hit.key)]
-    if request.has_scores:
-        score = Double(hit.score)
-        pairs.append((_SCORE, [score, _sentences(hit.explanation)] if request.has_explanations else score))
+def _columns(request: Request, hits: list[Hit], names: dict[bytes, int]) -> list[tuple[Simple, list[Reply]]]:
+    """What is shown of the documents: each part's name, and its value for each of them."""
+    columns: list[tuple[Simple, list[Reply]]] = [(_ID, [hit.key for hit in hits])]
+    if request.has_scores and request.has_explanations:
+        columns.append((_SCORE, [[Double(hit.score), _sentences(hit.explanation)] for hit in hits]))
+    elif request.has_scores:
+        columns.append((_SCORE, [Double(hit.score) for hit in hits]))
     if request.has_payloads:
-        pairs.append((_PAYLOAD, hit.payload or None))
+        columns.append((_PAYLOAD, [hit.payload or None for hit in hits]))
     if request.has_sort_keys:
-        pairs.append((_SORT_KEY, _sort_key_reply(hit.sort_key)))
+        columns.append((_SORT_KEY, [_sort_key_reply(hit.sort_key) for hit in hits]))
     if request.has_content:
-        fields: list[tuple[bytes, Any]] = hit.fields
-        if not _is_ordered(fields, names):
-            fields = _ordered(fields, names)
-        if request.is_expanded:
-            fields = [(name, _expanded_field(content)) for name, content in fields]
-        pairs.append((_FIELDS, Map(fields)))
-    return pairs
+        is_expanded = request.is_expanded
+        columns.append((_FIELDS, [_content(hit.fields, names, is_expanded) for hit in hits]))
+    return columns
+
+
+def _content(fields: list[tuple[bytes, Any]], names: dict[bytes, int], is_expanded: bool) -> Map:
+    if not _is_ordered(fields, names):
+        fields = _ordered(fields, names)
+    if is_expanded:
+        fields = [(name, _expanded_field(content)) for name, content in fields]
+    return Map(fields)
 
 
 def _is_ordered(fields: list[tuple[bytes, Any]], names: dict[bytes, int]) -> bool:
