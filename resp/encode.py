@@ -90,7 +90,7 @@ def estimated_size(reply: object) -> int:
     if type(reply) is tuple:
         size = _FRAME_BYTES
         for item in reply:
-            size += estimated_size(item)
+            size += len(item) + _FRAME_BYTES if type(item) is bytes else estimated_size(item)
         return size
     if type(reply) is Map:
         return estimated_size(reply.pairs)
@@ -134,19 +134,20 @@ def _integer(value: int) -> bytes:
 
 
 def _array(encoders: EncoderTable, items: Sequence[Any]) -> bytes:
-    count = len(items)
-    header = _ARRAY_HEADERS[count] if count < 1024 else b"*%d\r\n" % count
-    if type(items) is not list or count >= _JOIN_COUNT_MIN:
-        return _in_blocks(header, encoders, items)
-    pieces = [header]
-    _append(pieces, encoders, items)
-    return b"".join(pieces)
+    return _in_blocks(_array_header(len(items)), encoders, items)
+
+
+def _array_header(count: int) -> bytes:
+    return _ARRAY_HEADERS[count] if count < 1024 else b"*%d\r\n" % count
 
 
 def _in_blocks(header: bytes, encoders: EncoderTable, items: Sequence[Any]) -> bytes:
     """Encodes replies one after the other, behind a header."""
     whole: list[Any] = items if type(items) is list else list(items)
     blocks = [header]
+    if len(whole) < _JOIN_COUNT_MIN:
+        _append(blocks, encoders, whole)
+        return b"".join(blocks)
     for start in range(0, len(whole), _BLOCK_COUNT):
         block = whole[start : start + _BLOCK_COUNT]
         if len(block) < _JOIN_COUNT_MIN or type(block[0]) is not bytes or not _join_bulks(block, blocks):
@@ -257,7 +258,7 @@ def _verbatim_resp3(reply: Verbatim) -> bytes:
 
 
 def _map_resp2(reply: Map) -> bytes:
-    return _pairs(b"*%d\r\n" % (2 * len(reply.pairs)), _RESP2_ENCODERS, reply.pairs)
+    return _pairs(_array_header(2 * len(reply.pairs)), _RESP2_ENCODERS, reply.pairs)
 
 
 def _map_resp3(reply: Map) -> bytes:
