@@ -165,7 +165,7 @@ class Keepers:
 
     def history_bytes(self) -> int:
         """About how much memory the logs, the records of past writes and the rows of checkpoints take."""
-        return sum(each.replica.core.status().log_bytes + each.history_bytes() for each in self.checkpointers())
+        return sum([each.replica.core.state.log.bytes + each.history_bytes() for each in self.checkpointers()])
 
     def expire_history(self, wall_us: int) -> None:
         """Forgets what is kept for a fixed time, also while no write moves a shard's timestamps."""

@@ -185,7 +185,7 @@ def mako(server: "Server") -> Lines:
         "released_transactions": executed - pending - undone,
         "undone_transactions": undone,
         "released_index": main.applied_index,
-        "executed_index": main.core.status().last_index if main.is_leader else main.applied_index,
+        "executed_index": main.core.state.log.last_index if main.is_leader else main.applied_index,
         "forwarded_requests": server.requests.forwarded_count,
         "waiting_for_leader": server.requests.remote_count(),
         "proxies": sum(participant.asked.count_others(node.incarnation) for participant in led),

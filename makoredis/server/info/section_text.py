@@ -11,12 +11,12 @@ class SectionText:
 
     def of(self, fields: dict[str, object]) -> str:
         """Returns the title and a line for each field."""
-        names, values, lines = self._names, self._values, self._lines
-        if len(fields) != len(names):
-            names[:], values[:], lines[1:] = fields, [None] * len(fields), [""] * len(fields)
-        for at, (name, value) in enumerate(fields.items()):
-            if not (_is_same(value, values[at]) and name == names[at]):
-                names[at], values[at], lines[at + 1] = name, value, f"{name}:{value!s}\r\n"
+        names, values, lines = list(fields), self._values, self._lines
+        if names != self._names:
+            self._names, values[:], lines[1:] = names, [None] * len(names), [""] * len(names)
+        for at, value in enumerate(list(fields.values())):
+            if not _is_same(value, values[at]):
+                values[at], lines[at + 1] = value, f"{names[at]}:{value!s}\r\n"
         return "".join(lines)
 
 

@@ -95,11 +95,15 @@ class ColdValues:
 
     def counts(self) -> tuple[int, int, int]:
         """Values in memory, values on disk only or in pages, and about the bytes of these."""
-        databases = [database for space in self._node.spaces() for database in space.used()]
-        stores = [each.pages for each in self._node.keepers.checkpointers() if each.pages.has_pages()]
-        total, size = sum(each.size for each in databases), sum(each.cold_bytes for each in databases)
-        cold = min(total, sum(each.cold_count for each in databases) + sum(each.value_count for each in stores))
-        return total - cold, cold, size + sum(each.stored_bytes for each in stores)
+        total = cold = size = 0
+        for space in self._node.spaces():
+            for database in space.used():
+                total, cold, size = total + database.size, cold + database.cold_count, size + database.cold_bytes
+        for each in self._node.keepers.checkpointers():
+            if each.pages.has_pages():
+                cold, size = cold + each.pages.value_count, size + each.pages.stored_bytes
+        cold = min(total, cold)
+        return total - cold, cold, size
 
     def counts_with(self, keys: int, values: int, *, has_disk_limit: bool) -> Counts:
         """Completes the accounts of the data for the policy."""
