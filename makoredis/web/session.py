@@ -15,7 +15,7 @@ from makoredis.client.wire import code_of, error_text
 from makoredis.server.acl.control import user_name
 from makoredis.server.net.admission import refuse_connection
 from makoredis.server.server import Server
-from makoredis.server.sessions.connection import OPEN
+from makoredis.server.sessions.connection import OPEN, is_local
 from makoredis.web.protocol import Connection, HttpError, Request
 from makoredis.web.tasks import Channel, Task
 from resp.decode import ReplyParser
@@ -140,19 +140,25 @@ class Sessions:
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._kept: Session | None = None
+        self._is_known_local = False
 
     async def begin(self, server: Server, request: Request) -> Session:
         """`end` has to follow. Raises: HttpError if the client is refused or cannot log in."""
         login, connection = _login(request.headers.get("authorization")), self._connection
         self.end()  # the node may have closed it since
         client, others = connection.channel.sock, len(server.reactor.sessions) - (self._kept is not None)
-        refusal = refuse_connection(server.config, server.stats, server.acl, client, others)
+        refusal = refuse_connection(server.config, server.stats, server.acl, self._is_local, others)
         if refusal is not None:
             self.close()
             raise CommandError(refusal.decode().removeprefix("-").rstrip())
         session = self._kept = self._kept or Session(server, connection.task, client)
         await session.log_in(login, None if login else connection.certificate_name())
         return session
+
+    def _is_local(self) -> bool:
+        """Asks the kernel only once for a local client, because a connection keeps its address."""
+        self._is_known_local = self._is_known_local or is_local(self._connection.channel.sock)
+        return self._is_known_local
 
     def end(self) -> None:
         """Closes a session that cannot be reused, which also recalls its command."""

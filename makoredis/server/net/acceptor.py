@@ -5,6 +5,7 @@ import errno
 import select
 import socket
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 from makoredis.base import console
@@ -13,7 +14,7 @@ from makoredis.base.tls import HANDSHAKE_SECONDS, Handshakes, TlsSocket, reason
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
 from makoredis.server.net.admission import refuse_connection
-from makoredis.server.sessions.connection import OPEN, READABLE, Phase
+from makoredis.server.sessions.connection import OPEN, READABLE, Phase, is_local
 from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import Job, Wait
 from makoredis.server.stats.counters import Stats
@@ -152,7 +153,7 @@ class Doors:
         connection.enter(OPEN)
         connection.touch(reactor.clock.steady)
         reactor.clients.waits.leave(session)
-        refusal = refuse_connection(self.config, self.stats, self.acl, connection.sock, len(reactor.sessions) - 1)
+        refusal = self._refusal(connection.sock, len(reactor.sessions) - 1)
         if refusal is None:
             reactor.stages.open_session(session)
         else:
@@ -177,11 +178,14 @@ class Doors:
             self._said_at = now
             console.log(level, text)
 
+    def _refusal(self, sock: socket.socket, connected: int) -> bytes | None:
+        return refuse_connection(self.config, self.stats, self.acl, partial(is_local, sock), connected)
+
     def admit(self, sock: socket.socket, address: object) -> Session | None:
         """Makes a client of whoever has got so far, or says why not."""
         try:
             own = _address_text(sock.family, sock.getsockname())
-            refusal = refuse_connection(self.config, self.stats, self.acl, sock, len(self.reactor.sessions))
+            refusal = self._refusal(sock, len(self.reactor.sessions))
         except OSError:
             sock.close()  # it has gone
             return None

@@ -1,11 +1,10 @@
 """Which connections are taken."""
 
 import resource
-import socket
+from collections.abc import Callable
 
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
-from makoredis.server.sessions.connection import is_local
 from makoredis.server.stats.counters import Stats
 
 OTHER_FILES = 512
@@ -42,17 +41,18 @@ def room_for_clients(wanted: int, *, may_raise_limit: bool = True) -> int:
 
 
 def refuse_connection(
-    config: Config, stats: Stats, acl: AccessControl, sock: socket.socket, connected: int
+    config: Config, stats: Stats, acl: AccessControl, is_local: Callable[[], bool], connected: int
 ) -> bytes | None:
     """The error for a connection that is not taken, None if it is.
 
     Args:
+        is_local: returns whether it comes from this machine, which may take a system call.
         connected: how many clients there are already.
     """
     if connected >= config.maxclients:
         stats.rejected_connections += 1
         return b"-ERR max number of clients reached\r\n"
-    if config.is_protected_mode and not acl.has_passwords() and not is_local(sock):
+    if config.is_protected_mode and not acl.has_passwords() and not is_local():
         stats.rejected_connections += 1
         return PROTECTED_MODE_TEXT
     return None
