@@ -216,9 +216,10 @@ def _set_aside(
 
 def _note_context(session: Session) -> None:
     """Records in a request the database of each SELECT, and the watched keys that its first EXEC has to check."""
-    for at, route in enumerate(session.request.routes) if session.request.kinds & SELECT else ():
-        if route.kind == SELECT:
-            session.request.switch_at(at + 1, _database_of(route, session.request.commands[at]), session.protocol)
+    if session.request.kinds & SELECT:
+        for at, route in enumerate(session.request.routes):
+            if route.kind == SELECT:
+                session.request.switch_at(at + 1, _database_of(route, session.request.commands[at]), session.protocol)
     if session.request.kinds & EXEC and len(session.watch_marks) > 0:
         first = next(route for route in session.request.routes if route.kind & (EXEC | UNWATCH))
         if first.kind == EXEC:
