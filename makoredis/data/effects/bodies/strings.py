@@ -12,11 +12,12 @@ KEEP_DEADLINE: Final = -1
 
 def put_string(database: Database, key: bytes, value: bytes, deadline_ms: int) -> Undo:
     """What `SetString` does."""
-    rested = database.overwrite_resting(key, value, deadline_ms)
-    if rested is not None:
-        return put_back_record(database.id, key, rested)
-    if database.create_resting(key, value, max(deadline_ms, 0)):
-        return Forget(database.id, key)
+    if database.resting is not None:
+        rested = database.overwrite_resting(key, value, deadline_ms)
+        if rested is not None:
+            return put_back_record(database.id, key, rested)
+        if database.create_resting(key, value, max(deadline_ms, 0)):
+            return Forget(database.id, key)
     old = database.put(key, value)
     deadline = 0 if old is None else database.deadline(key)
     if deadline_ms != deadline and deadline_ms != KEEP_DEADLINE:
