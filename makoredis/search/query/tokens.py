@@ -31,18 +31,20 @@ _LETTER: Final = rf"(?:{_PLAIN}|{_ESCAPE})"
 _WORD: Final = rf"(?>(?:{_PLAIN}+|{_ESCAPE})+)"
 _END: Final = rf"(?!{_LETTER}|\*)"
 _BLANKS: Final = r"[\ \t-\r]*"
+_NO_MARK: Final = r"(?![\ |(){}:;~%\[\]])"
+"""These characters begin no token but a mark, so the other kinds need not be tried one by one."""
 
 _NUMBER_1: Final = rf"""(?>
     -[0-9]+(?:\.[0-9]+)?(?:[eE]-?[0-9]+)? | [0-9]+\.[0-9]+(?:[eE]-?[0-9]+)? | [0-9]+[eE]-[0-9]+
     | [0-9]+(?:[eE][0-9]+)?(?!{_LETTER}))"""
 _VALUE_1: Final = rf"(?:{_NUMBER_1}|{_WORD})"
-DIALECT_1: Final = rf"""
+DIALECT_1: Final = rf"""{_NO_MARK} (?:
       (?P<number> {_NUMBER_1}(?!\*) | [-+']?inf{_END})
     | (?P<infix> \*{_VALUE_1}\*) | (?P<suffix> \*{_VALUE_1}) | (?P<prefix> {_VALUE_1}\*)
     | (?P<word> {_WORD})
     | (?P<field> @{_WORD})
     | (?P<parameter> \${_WORD})
-    | (?P<mark> => | [-"|(){{}}:;~*%\[\]])
+    ) | (?P<mark> => | [-"|(){{}}:;~*%\[\]])
     """
 
 _DIGITS: Final = r"(?:[0-9]+\.?[0-9]*|\.[0-9]+)"
@@ -53,7 +55,7 @@ _SIZE: Final = rf"(?>[0-9]+(?!{_LETTER}|\.))"
 _QUOTED: Final = r"""(?:"(?:\\"|[^"])+"|'(?:\\'|[^'])+')"""
 _VALUE_2: Final = rf"(?:{_NUMBER_2}|{_SIZE}|\$?{_WORD}|{_QUOTED})"
 _OPERAND: Final = rf"(?:{_NUMBER_2}|{_SIZE}|[-+]?[iI][nN][fF]|[-+]?\${_LETTER})"
-DIALECT_2: Final = rf"""
+DIALECT_2: Final = rf"""{_NO_MARK} (?:
       (?P<number> {_NUMBER_2}(?!\*) | [-+]?[iI][nN][fF]{_END})
     | (?P<size> {_SIZE}(?!\*))
     | (?P<as> [aA][sS]{_END})
@@ -66,7 +68,7 @@ DIALECT_2: Final = rf"""
     | (?P<field> @{_WORD})
     | (?P<parameter> \${_WORD})
     | (?P<nearest> =>{_BLANKS}\[)
-    | (?P<mark> => | [-"|(){{}}:;~*%\[\]])
+    ) | (?P<mark> => | [-"|(){{}}:;~*%\[\]])
     """
 
 _COMPARED: Final = rf"@({_WORD}){_BLANKS}([=!<>]+)"
