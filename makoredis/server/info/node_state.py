@@ -60,8 +60,8 @@ def lag_us(server: "Server", watermark: int, shards: Iterable[ShardId]) -> int:
 
 
 def _has_open_work(replica: ShardReplica) -> bool:
-    status, participant = replica.core.status(), replica.participant
-    return status.last_index > status.commit_index or (participant is not None and bool(participant.prepared))
+    log, participant = replica.core.state.log, replica.participant
+    return log.last_index > log.commit_index or (participant is not None and bool(participant.prepared))
 
 
 def watermark_lags_us(server: "Server") -> dict[ShardId, int]:
