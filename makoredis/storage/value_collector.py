@@ -84,7 +84,10 @@ class Collector:
         self._go_through(self._of_state, STATE_SHARE, KEPT_VISITS)
 
     def compact(self) -> None:
-        """Visits all finished files, and leaves little that is dead. It blocks."""
+        """Visits all finished files, and leaves little that is dead. It blocks.
+
+        Space may be short, so nothing is moved out of a file that a view would keep beside the copies.
+        """
         with self.lock:
             self.add(self._appender.finish())
         for queue in (self._of_log, self._of_state):
@@ -92,7 +95,8 @@ class Collector:
                 files = list(queue)
             for file in files:
                 with self.lock:
-                    if file in queue and self._visit(file, COMPACTED_SHARE):
+                    share = 0.0 if self._rows.views_of(file) else COMPACTED_SHARE
+                    if file in queue and self._visit(file, share):
                         queue.remove(file)
 
     def close(self) -> None:

@@ -254,6 +254,17 @@ def test_views_that_overlap_do_not_keep_a_file_for_ever(engine, path, live_count
     second.close()
 
 
+def test_a_reclaim_copies_no_file_that_a_view_keeps(engine, path):
+    """It runs when space is short, and the copies would lie beside all their originals."""
+    rows = fill(engine, 4 * IN_FILE)
+    left, before, view = delete(engine, rows, list(rows)[::4]), files(path), engine.snapshot()
+    engine.compact()
+    assert files(path) == before
+    view.close()
+    engine.compact()
+    assert set(before).isdisjoint(files(path)) and content(engine) == left
+
+
 def test_a_view_that_begins_during_a_move_keeps_the_file(engine, path, monkeypatch):
     rows = fill(engine, IN_FILE)
     rows, repoint, views = delete(engine, rows, list(rows)[1:]), engine.repoint, []
