@@ -27,6 +27,7 @@ MAKOREDIS = "import sys; from makoredis.command_line import main; sys.exit(main(
 MAKOCTL = "import sys; from makoredis.admin.ctl.makoctl import main; sys.exit(main())"
 RUN_SECONDS = 120.0
 _CLONE_NEWNET = 0x40000000
+_MADV_POPULATE_READ = 22
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -126,6 +127,18 @@ def enter_network(namespace: int) -> None:
         raise OSError(ctypes.get_errno(), "setns")
 
 
+def _map_code() -> None:
+    """Makes the code of Python and of the compiled modules resident, which a fork does not inherit.
+
+    Otherwise a node grows by about 4 MB in its first second, and now and then takes a checkpoint to reclaim them.
+    """
+    for line in Path("/proc/self/maps").read_text().splitlines():
+        span, access, *_, name = line.split()
+        if access == "r-xp" and Path(name).name.startswith(("python", "libpython", "hot__mypyc")):
+            start, end = (int(address, 16) for address in span.split("-"))
+            _libc.madvise(ctypes.c_void_p(start), ctypes.c_size_t(end - start), _MADV_POPULATE_READ)
+
+
 def _run(program: str, words: list[str], log_path: Path, environment: dict[str, str], network: str) -> None:
     """What the new process does, from the state that a command has when it begins."""
     output = os.open(log_path, os.O_WRONLY | os.O_APPEND)
@@ -144,5 +157,6 @@ def _run(program: str, words: list[str], log_path: Path, environment: dict[str, 
     os.environ.update(environment)
     os.chdir(ROOT)
     assert "preloaded" in sys.modules, "the fork server hides an ImportError: try `python -m tests.preloaded`"
+    _map_code()
     sys.argv[1:] = words
     exec(program, {})

@@ -113,7 +113,9 @@ def test_history_events_and_silence(tmp_path: Path, capsys: pytest.CaptureFixtur
         wait_state(http, is_silent, "the groups quiesce although the console is open")
         state = wait_state(http, lambda state: any(state["charts"]["p99_ms"]), "the requests are in the charts")
         assert any(state["charts"]["commands"]) and list(state["charts"]["memory_bytes"]) == ["1", "2", "3"]
-        assert all(shard["keys"] and shard["disk_bytes"] for shard in state["shards"][1:])
+        wait_state(
+            http, lambda state: all(each["keys"] and each["disk_bytes"] for each in state["shards"][1:]), "sizes"
+        )
         assert "secret" not in json.dumps(state)
         wait_event(http, "leads shard 2 (term ")
 
