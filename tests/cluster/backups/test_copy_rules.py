@@ -51,6 +51,14 @@ ADMIN = ("ACL", "SETUSER", "admin", "on", ">word", "~*", "&*", "+@all")
 LOGIN = ("--user", "admin", "--password", "word")
 
 
+def from_sources(program):
+    """Returns a program that runs another on the sources, because compiled code does not call a patched method."""
+    environment = f"os.environ | {{'PYTHONPATH': {str(ROOT)!r}}}"
+    return (
+        f"import os, sys; os.execve(sys.executable, [sys.executable, '-c', {program!r}, *sys.argv[1:]], {environment})"
+    )
+
+
 class Scene(ExitStack):
     """A scene starts the servers and tools of one check, and ends them."""
 
@@ -71,7 +79,8 @@ class Scene(ExitStack):
         """Returns a server with a dump.rdb. It has the user `admin`, as whom `admin` runs commands."""
         (port,) = free_ports(1)
         (folder := self.folder / str(port)).mkdir()
-        server = self.start(patch + MAKOREDIS, "--port", port, "--dir", folder, "--dbfilename", "dump.rdb")
+        program = from_sources(patch + MAKOREDIS) if patch else MAKOREDIS
+        server = self.start(program, "--port", port, "--dir", folder, "--dbfilename", "dump.rdb")
         server.port, server.dump = port, folder / "dump.rdb"
         server.client = lambda **login: self.enter_context(redis.Redis(port=port, retry=None, **login))
         wait_for(lambda: server.client().execute_command(*ADMIN), "the server is ready")
@@ -393,9 +402,7 @@ def test_the_table_has_every_kind():
 @pytest.mark.release
 @pytest.mark.parametrize("kind", [kind for kind, row in KINDS.items() if row[:2] == RECORDED])
 def test_a_late_write_lands_without_the_servers_one_check(scene, kind):
-    """A standby's tool that has to repeat its write first renews its mark, and may be stopped by that instead."""
-    tries = 4 if kind == "standby" else 1
-    assert any(value_after_a_late_write(scene, kind, UNCHECKED) == b"old" for _ in range(tries))
+    assert value_after_a_late_write(scene, kind, UNCHECKED) == b"old"
 
 
 # -- what identifies a load
