@@ -82,7 +82,8 @@ class Scene:
     def assert_master(self, port):
         is_back = port == self.old.master
         assert (takes_writes(self.redis), takes_writes(self.ours)) == (is_back, not is_back), self.log.read_text()
-        assert self.sentinel.discover_master("m") == ("127.0.0.1", port) and down_after(self.old) <= {500}
+        named = wait_for(lambda: self.sentinel.discover_master("m"), "the Sentinel finds its master up", 3)
+        assert named == ("127.0.0.1", port) and down_after(self.old) <= {500}
         assert self.redis.config_get("masterauth") == {"masterauth": ""}
 
     def assert_nothing_lost(self, acknowledged):

@@ -136,7 +136,9 @@ def test_a_background_tab_of_a_dead_node_claims_no_health_and_leads_to_another(p
 
 @pytest.mark.release
 def test_a_node_that_has_hung_blames_nobody(page):
-    cluster = page.cluster.start(page.cluster[1], page.cluster[3])
+    cluster = page.cluster
+    if stopped := [node for node in cluster.nodes if not node.is_alive()]:  # by earlier tests of this file
+        cluster.start(*stopped)
     page.open()
     wait_for(lambda: page.browser.title.startswith("healthy"), "the cluster is healthy")
     began, events = time.time(), Http(page.cluster[1].settings["http_port"])
